@@ -353,7 +353,7 @@ async function dialStore(postgres: PostgresConfig, plugins: readonly string[]): 
   const store = describeStore(postgres)
   throw new ConcordError(
     'CANNOT_CONNECT',
-    `no process of this user on this machine has opened the store in PostgreSQL (${store}). Start one with "npx concord-kv start", or name the HTTP API of another machine with --endpoint`,
+    `no process of this user on this machine has opened the store in PostgreSQL (${store}). Start one with "npx --no-install concord-kv start", or name the HTTP API of another machine with --endpoint`,
     { retryable: true, details: { store, exists: true } },
   )
 }
@@ -407,7 +407,7 @@ function cannotConnect(
 ): ConcordError {
   return new ConcordError(
     'CANNOT_CONNECT',
-    `${reason}. Start a node there with "npx concord-kv start --data ${inShell(dir)}", or name another directory`,
+    `${reason}. Start a node there with "npx --no-install concord-kv start --data ${inShell(dir)}", or name another directory`,
     { retryable, cause, details: { dir, exists: isThere } },
   )
 }

@@ -23,7 +23,7 @@ body:
     attributes:
       label: Output of `concord doctor`
       description: >-
-        Run `npx concord-kv version` and `npx concord-kv doctor` in your project, if possible while the node runs. The
+        Run `npx --no-install concord-kv version` and `npx --no-install concord-kv doctor` in your project, if possible while the node runs. The
         output can contain paths and addresses: remove those that are private. If a command fails, paste its error.
       render: text
     validations:

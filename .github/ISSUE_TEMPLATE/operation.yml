@@ -20,14 +20,14 @@ body:
       label: Setup
       description: >-
         One process, `shared`, `thread`, a cluster or PostgreSQL; the plugins; the operating system and the kind of
-        disk. `npx concord-kv config print` shows the config without its secrets.
+        disk. `npx --no-install concord-kv config print` shows the config without its secrets.
     validations:
       required: true
   - type: textarea
     id: doctor
     attributes:
       label: Output of `concord doctor`
-      description: Run `npx concord-kv version` and `npx concord-kv doctor` on each affected machine.
+      description: Run `npx --no-install concord-kv version` and `npx --no-install concord-kv doctor` on each affected machine.
       render: text
     validations:
       required: true
@@ -35,5 +35,5 @@ body:
     id: status
     attributes:
       label: Status and logs
-      description: The output of `npx concord-kv status --cluster`, and each node's log from shortly before the problem.
+      description: The output of `npx --no-install concord-kv status --cluster`, and each node's log from shortly before the problem.
       render: text

@@ -177,4 +177,4 @@ export const inTurn = (...commands: readonly string[]): string =>
  * @param dataDir the data directory of the node to run the command on. Undefined if the node has none.
  */
 export const retireCommand = (plugin: string, dataDir: string | undefined): string =>
-  `npx concord-kv plugin retire ${plugin}${dataDir === undefined ? '' : ` --data ${inShell(dataDir)}`}`
+  `npx --no-install concord-kv plugin retire ${plugin}${dataDir === undefined ? '' : ` --data ${inShell(dataDir)}`}`

@@ -16,7 +16,7 @@ ENV NODE_ENV=production \
 COPY --from=packages /opt/concord /opt/concord
 COPY concord.config.yaml /etc/concord/
 WORKDIR /opt/concord
-# Messages suggest `npx concord-kv`. npx ignores PATH: without this link, it would ask the registry outside of /opt/concord.
+# Messages suggest `npx --no-install concord-kv`. npx ignores PATH: without this link, it would not find the command outside of /opt/concord.
 RUN ln -s /opt/concord/node_modules/.bin/concord* /usr/local/bin/
 # A named volume takes over owner and mode. Group 0 may write as well, for platforms that choose the user.
 RUN install -d -o node -g 0 -m 770 /var/lib/concord

@@ -252,7 +252,7 @@ export interface LeaderSearch {
  * never guesses whether the missing voters are gone for good, so the operator has to act.
  */
 export const LOST_MAJORITY =
-  'If most voters are lost for good, stop all instances, so that new ones found a cluster from the newest backup, if they have one; or keep the data of a survivor with "npx concord-kv recover"'
+  'If most voters are lost for good, stop all instances, so that new ones found a cluster from the newest backup, if they have one; or keep the data of a survivor with "npx --no-install concord-kv recover"'
 
 /** Builds the error `NO_LEADER`. Its message begins with "no leader", followed by `circumstance`. */
 export function noLeader(circumstance: string, search: LeaderSearch): ConcordError {

@@ -131,7 +131,7 @@ export class Divergence implements DivergenceCheck {
 export function causeOfEnd(error: unknown): Error {
   if (!(error instanceof CommittedConflict)) return error as Error
   const { index, leader } = error
-  const message = `the leader ${leader} has another history than this node: their logs differ at entry ${index}, and acknowledged writes may exist only here. Usually a member was started on an older copy of its data directory. This directory keeps those writes, and no node starts on it again. To continue with the leader's history, move it aside and start the node on an empty directory. To continue with this one, stop all members and run "npx concord-kv recover" on it`
+  const message = `the leader ${leader} has another history than this node: their logs differ at entry ${index}, and acknowledged writes may exist only here. Usually a member was started on an older copy of its data directory. This directory keeps those writes, and no node starts on it again. To continue with the leader's history, move it aside and start the node on an empty directory. To continue with this one, stop all members and run "npx --no-install concord-kv recover" on it`
   return new ConcordError('DIVERGED', message, { cause: error, details: { index, leader } })
 }
 

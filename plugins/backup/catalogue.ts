@@ -191,7 +191,7 @@ export async function mustFind(place: BackupPlace, name: string): Promise<KeptFi
   // If the name looks like a path or a renamed backup, the user probably means a file on their own machine.
   const isFile = /[/\\]/.test(name) || (name.endsWith(SUFFIX) && !name.startsWith(NAME_PREFIX))
   const upload = isFile
-    ? '. To restore a local file, upload it first: `npx concord-kv backup upload FILE`'
+    ? '. To restore a local file, upload it first: `npx --no-install concord-kv backup upload FILE`'
     : ''
   const text = `name: found ${quote(name)}, expected a backup in ${place.name}: ${hint}${upload}`
   throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: 'name', found: abridge(name) } })

@@ -138,7 +138,7 @@ export class MemberAdmission {
     // Round up to a multiple of 10 s, so that the message seldom changes. The joining node asks repeatedly, and reports
     // the message whenever it differs from the last one.
     const left = `${Math.ceil(leftMs / 10_000) * 10} s`
-    const message = `${idOf(node)} at ${node.address} cannot join yet: the name ${node.name} belongs to ${member} at ${address}, which may return. It is admitted when that member has been silent for another ${left} at most, or after \`npx concord-kv member add ${node.address}\` on the machine of a member`
+    const message = `${idOf(node)} at ${node.address} cannot join yet: the name ${node.name} belongs to ${member} at ${address}, which may return. It is admitted when that member has been silent for another ${left} at most, or after \`npx --no-install concord-kv member add ${node.address}\` on the machine of a member`
     throw new ConcordError('NOT_READY', message)
   }
 

@@ -8,7 +8,7 @@ import type { Backup } from './questions.ts'
 /** Begins every description of a fork, so that `forkInReason` finds it. */
 const FORKED = 'the history has forked'
 const WHERE = 'Without a config file, run the command beside a node, and add --data with its data directory'
-const choose = (cluster: string): string => `npx concord-kv backup choose ${cluster}`
+const choose = (cluster: string): string => `npx --no-install concord-kv backup choose ${cluster}`
 
 /** Returns the description of a fork within a reason to wait, if any. A reason may have passed through an `Error`. */
 export const forkInReason = (text: string): string | undefined => RegExp(`${FORKED}.*`, 's').exec(text)?.[0]

@@ -36,7 +36,7 @@ export function SignIn({ refusal }: { readonly refusal: string | undefined }): V
       </Field>
       <button class="primary">Sign in</button>
       <p class="muted">
-        The token stays in this tab. To get one, run <code>npx concord-kv token create</code>.
+        The token stays in this tab. To get one, run <code>npx --no-install concord-kv token create</code>.
       </p>
     </form>
   )

@@ -33,7 +33,7 @@ function configWith(plugins: readonly string[]): string {
   // The config's section `test` keeps the data in memory. So it must turn off the plugins that keep files in the data
   // directory, because they do not start without one.
   const off = plugins.filter((name) => name in PLUGIN_DIRECTORIES).map((name) => entry(name, false))
-  return `// All options with their values: \`npx concord-kv config print\`. One of them: \`npx concord-kv config explain storage.fsync\`.
+  return `// All options with their values: \`npx --no-install concord-kv config print\`. One of them: \`npx --no-install concord-kv config explain storage.fsync\`.
 import type { Config } from 'concord-kv'
 
 export default {
@@ -94,10 +94,10 @@ export async function init(cli: Cli, { template, plugins: names }: InitFlags): P
       ...data.notes,
       ...(ignores ? [] : ['Keep the data out of git:  echo /data >> .gitignore']),
       ...(install === undefined ? [] : [`Install what it needs:     ${install}`]),
-      'Start the node:            npx concord-kv start',
+      'Start the node:            npx --no-install concord-kv start',
       plugins.includes('auth') && !hasTokens
-        ? 'Then, in another terminal: npx concord-kv token create --bootstrap'
-        : `Then, in another terminal: npx concord-kv put hello world${hasTokens ? ' --token-file FILE' : ''}`,
+        ? 'Then, in another terminal: npx --no-install concord-kv token create --bootstrap'
+        : `Then, in another terminal: npx --no-install concord-kv put hello world${hasTokens ? ' --token-file FILE' : ''}`,
       "In your application:       import { open } from 'concord-kv'; const db = await open()",
     ].join('\n'),
   )

@@ -165,7 +165,7 @@ const plugin = definePlugin({
     return { changes: () => changes }
   },
 
-  // An operation is a method of the store, an HTTP route and a verb: \`npx concord-kv ${name} next orders\`.
+  // An operation is a method of the store, an HTTP route and a verb: \`concord ${name} next orders\`.
   operations: (operation) => ({
     '${member}.next': operation({
       summary: 'Take the next number of a sequence',
@@ -183,7 +183,7 @@ const plugin = definePlugin({
     }),
   }),
 
-  // A verb that is no method of the store: \`npx concord-kv ${name} changes\`.
+  // A verb that is no method of the store: \`concord ${name} changes\`.
   commands: [
     {
       name: '${name} changes',
@@ -263,9 +263,9 @@ Once the package is installed, write \`'${pkg}'\` in place of both paths.
 | \`prefix\` | \`""\` | Changes of keys that start with this are counted. |
 | \`first\` | \`1\` | The first number of a sequence. |
 
-\`await db.${member}.next({ sequence: 'orders' })\` and \`npx concord-kv ${name} next orders\` take the next number of a sequence.
+\`await db.${member}.next({ sequence: 'orders' })\` and \`npx --no-install concord-kv ${name} next orders\` take the next number of a sequence.
 
-The plugin has replicated state: turn it on on every member, and run \`npx concord-kv plugin retire ${name}\` before you turn it off.
+The plugin has replicated state: turn it on on every member, and run \`npx --no-install concord-kv plugin retire ${name}\` before you turn it off.
 Once it has run on data that you keep, increase \`slice.version\` when you change its commands or settings. List new operations in
 \`concord.operations\` of \`package.json\`, so that calls name the plugin while it is off.
 

@@ -189,7 +189,7 @@ const isBackup = (name: string): boolean => name.endsWith('.backup')
 function noData(dir: string, backupPath: string): ConcordError {
   const name = basename(backupPath)
   const place = join(dir, 'backups')
-  const text = `storage.dir ${dir} holds the backup ${backupPath}, which a node cannot start from. Move it to ${place}, start the node with plugins: { backup: true }, and run "npx concord-kv backup restore ${inShell(name)} --data ${inShell(dir)}"`
+  const text = `storage.dir ${dir} holds the backup ${backupPath}, which a node cannot start from. Move it to ${place}, start the node with plugins: { backup: true }, and run "npx --no-install concord-kv backup restore ${inShell(name)} --data ${inShell(dir)}"`
   return new ConcordError('INVALID_OPTION', text, { details: { field: 'storage.dir', found: backupPath } })
 }
 

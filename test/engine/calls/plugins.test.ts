@@ -75,7 +75,9 @@ test('a node without a slice that the state contains refuses to start, and names
   assert.equal((without as ConcordError).code, 'SLICE_MISSING')
   assert.match(without.message, /needs the plugin "counter".*Turn the plugin on, /)
   assert.ok(
-    without.message.includes(`"npx concord-kv plugin retire counter --data ${inShell(join(dir, 'data'))}"`),
+    without.message.includes(
+      `"npx --no-install concord-kv plugin retire counter --data ${inShell(join(dir, 'data'))}"`,
+    ),
     without.message,
   )
   const older = await rejection(fileNode(t, dir, withPlugin(counter(1))))
@@ -106,7 +108,7 @@ test('a command after retirement is refused; a retry reactivates the slice', asy
   assert.deepEqual([late.code, late.outcome, late.retryable], ['SLICE_MISSING', 'not-applied', true])
   assert.match(
     late.message,
-    /plugin "counter".*retired.*nothing was applied.*call again.*npx concord-kv plugin retire counter/is,
+    /plugin "counter".*retired.*nothing was applied.*call again.*npx --no-install concord-kv plugin retire counter/is,
   )
   assert.equal(late.details?.['plugin'], 'counter')
   assert.equal((await service.add(5)).sum, 6, 'the advice in the message works')

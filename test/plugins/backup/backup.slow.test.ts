@@ -278,7 +278,7 @@ suite('a backup', () => {
     assert.equal(odd!.problem, 'its first line is not the header of a backup')
     const path = {
       code: 'INVALID_ARGUMENT',
-      message: /local file, upload it first: `npx concord-kv backup upload FILE`/,
+      message: /local file, upload it first: `npx --no-install concord-kv backup upload FILE`/,
     }
     for (const name of ['../log', 'copy.backup']) await assert.rejects(db.backup.restore({ name }), path)
   })

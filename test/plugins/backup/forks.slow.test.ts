@@ -80,7 +80,7 @@ for (const side of ['first', 'second']) {
     await retire('second')
 
     const next = await start('next')
-    const reason = await waits(next, /has forked.*npx concord-kv backup choose /)
+    const reason = await waits(next, /has forked.*npx --no-install concord-kv backup choose /)
     assert.ok(reason.includes(firstId) && reason.includes(secondId), reason)
     await cluster.settle(next.plugin('backup').choose(side === 'first' ? firstId : secondId))
     assert.equal(await next.get('order'), side)
@@ -305,7 +305,7 @@ test('the command that a waiting node prints lets it continue, and doctor report
   cluster.wipe('a')
   cluster.copy('first', 'a')
   const back = await cluster.start('a')
-  const [, command] = await waitsFor(back, /`npx concord-kv (backup choose [^`]+)`/)
+  const [, command] = await waitsFor(back, /`npx --no-install concord-kv (backup choose [^`]+)`/)
   assert.equal((await run(command!.split(' '))).code, 2, 'it asks first')
   const { code, stdout, stderr } = await run([...command!.split(' '), '--yes'])
   assert.equal(code, 0, stderr)

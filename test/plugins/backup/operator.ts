@@ -28,7 +28,7 @@ export function printed(message: string, pattern: RegExp): string {
 }
 
 export const commandIn = (message: string): string[] =>
-  printed(message, /[`"]npx concord-kv ([^`"]+)[`"]/).split(' ')
+  printed(message, /[`"]npx --no-install concord-kv ([^`"]+)[`"]/).split(' ')
 
 /** The option that the message names for a config in code. */
 export const optionIn = (message: string): BackupOptions => ({

@@ -64,7 +64,7 @@ test('the help of a verb says where the options of every verb are', () => {
   for (const { name, command } of verbs()) {
     let said = ''
     command.configureOutput({ writeOut: (text) => (said += text) }).outputHelp()
-    assert.match(said, /and those of every verb, such as -o, .*: npx concord-kv help$/m, name)
+    assert.match(said, /and those of every verb, such as -o, .*: npx --no-install concord-kv help$/m, name)
   }
 })
 
@@ -111,7 +111,7 @@ test('after an unknown outcome the advice has only options that the verb has', (
       for (const [flag] of sentence.matchAll(/--[a-z-]+/g)) {
         assert.ok(options.includes(flag), `${name}: ${sentence}`)
       }
-      const [, advised] = /npx concord-kv ((?:[a-z]+ ?)+)/.exec(sentence) ?? []
+      const [, advised] = /npx --no-install concord-kv ((?:[a-z]+ ?)+)/.exec(sentence) ?? []
       const first = known.find((verb) => advised?.startsWith(verb.name))
       assert.ok(advised === undefined || first !== undefined, `${name}: ${sentence}`)
     }
@@ -136,7 +136,7 @@ test('after an unknown outcome the advice is to ask the same node', () => {
   const error = new ConcordError('TIMEOUT', 'too late', { outcome: 'unknown', retryable: false })
   for (const { name } of verbs()) {
     const sentence: string = sentenceOf(error, { verb: name, targetFlags })
-    const advised: string | undefined = /npx concord-kv [^;]*/.exec(sentence)?.[0]
+    const advised: string | undefined = /npx --no-install concord-kv [^;]*/.exec(sentence)?.[0]
     assert.ok(advised?.includes(targetFlags) ?? true, `${name}: ${advised}`)
   }
   for (const code of ['STOPPED', 'PLUGIN_UNKNOWN', 'PLUGIN_NOT_ENABLED', 'SNAPSHOT_TOO_OLD'] as const) {
@@ -167,10 +167,13 @@ test('suggested commands run as they are printed: with the key, and quoted for a
   const targetFlags = targetFlagsOf({ data: '/srv/my data' })
   const late = new ConcordError('TIMEOUT', 'too late', { outcome: 'unknown', retryable: false })
   const after = (verb: string): string => sentenceOf(late, { verb, key: "it's", targetFlags })
-  assertSuggests(after('put'), "Try: npx concord-kv get 'it'\\''s' --data '/srv/my data' to see")
-  assertSuggests(after('touch'), "Try: npx concord-kv ttl 'it'\\''s' --data")
+  assertSuggests(after('put'), "Try: npx --no-install concord-kv get 'it'\\''s' --data '/srv/my data' to see")
+  assertSuggests(after('touch'), "Try: npx --no-install concord-kv ttl 'it'\\''s' --data")
   const old = new ConcordError('SNAPSHOT_TOO_OLD', 'no', { details: { cursor: 'a b' } })
-  assertSuggests(sentenceOf(old, { verb: 'list', targetFlags }), "npx concord-kv list --after 'a b' --data '")
+  assertSuggests(
+    sentenceOf(old, { verb: 'list', targetFlags }),
+    "npx --no-install concord-kv list --after 'a b' --data '",
+  )
 })
 
 test('every command that a message names exists', () => {
@@ -191,8 +194,10 @@ test('every command that a message names exists', () => {
     // Descriptions of options name a verb, and advise nothing.
     if (path.endsWith(join('config', 'schema.ts'))) continue
     const code = source(path).replaceAll(/^\s*(?:\/?\*|\/\/).*$/gm, '')
-    assert.doesNotMatch(code, bare, `${path}: without npx concord-kv`)
-    for (const [, words] of code.matchAll(/(?:npx concord-kv|\$\{COMMAND\}) ([a-z]+(?: [a-z]+)?)/g)) {
+    assert.doesNotMatch(code, bare, `${path}: without npx --no-install concord-kv`)
+    for (const [, words] of code.matchAll(
+      /(?:npx --no-install concord-kv|\$\{COMMAND\}) ([a-z]+(?: [a-z]+)?)/g,
+    )) {
       const isKnown = first.has(words!.split(' ')[0]!) || /^(?:help|token|backup)/.test(words!)
       assert.ok(isKnown, `${path}: ${words}`)
       found++
@@ -226,7 +231,7 @@ test('`option: true` becomes a flag only if the verb has that flag', () => {
 test('the advice for diverged data can be run as it is printed', () => {
   const error = new ConcordError('DIVERGED', 'no')
   const where = { verb: 'start', dir: '/srv/my data', targetFlags: ' --config c.json' }
-  const command = here("mv '/srv/my data' '/srv/my data.diverged' && npx concord-kv start")
+  const command = here("mv '/srv/my data' '/srv/my data.diverged' && npx --no-install concord-kv start")
   assert.ok(sentenceOf(error, where).endsWith(`Try: ${command} --config c.json`))
   assert.ok(
     sentenceOf(error, { ...where, verb: 'fsck' }).endsWith(

@@ -102,7 +102,7 @@ test('concord tls issues usable certificates; overwriting needs --yes', async (t
   const run = commands(t, cwd)
   const without = await run(['tls', 'issue', 'n1'])
   assert.equal(without.code, 3)
-  assert.match(without.stderr, /no authority in tls .*Try: npx concord-kv tls init --dir tls/)
+  assert.match(without.stderr, /no authority in tls .*Try: npx --no-install concord-kv tls init --dir tls/)
 
   const made = await run(['tls', 'init', '-o', 'json'])
   assert.equal(made.code, 0, made.stderr)

@@ -97,7 +97,7 @@ test('H44: a node at another address with the name of a stopped member waits, an
   const place = { listen: elsewhere, advertise: elsewhere }
   const stray = await start('n3', { storage: 'memory', cluster: { ...three, ...place } })
   const why =
-    /cannot join yet: the name n3 belongs to n3\/\S+ at \S+, which may return.*`npx concord-kv member add/
+    /cannot join yet: the name n3 belongs to n3\/\S+ at \S+, which may return.*`npx --no-install concord-kv member add/
   await until('the refusal is logged', () => why.test(logOf('n3')))
   const again = await start('n3', { cluster: three })
   assert.equal(await idOf(again), real)

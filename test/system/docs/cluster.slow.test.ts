@@ -21,14 +21,14 @@ test('three nodes on one machine form a cluster, and serve the commands of clust
   at.write('concord.config.mjs', /^```js\n([^]*?)^```/m.exec(section)![1]!)
 
   const env: Record<string, string> = { CONCORD_CLUSTER_SECRET: 'the same secret for all' }
-  const starts = [...section.matchAll(/^CONCORD_NODE_ID=(\w+) npx concord-kv start/gm)]
+  const starts = [...section.matchAll(/^CONCORD_NODE_ID=(\w+) npx --no-install concord-kv start/gm)]
   await Promise.all(starts.map(([, id]) => startNode(t, at.dir, [], { ...env, CONCORD_NODE_ID: id! })))
   for (const port of ports.slice(0, 3))
     await until('the node is ready', async () => (await fetch(`http://127.0.0.1:${port}/readyz`)).ok)
 
   const run = commands(t, at.dir)
   const printed: string[] = []
-  for (const [, command] of section.matchAll(/^npx concord-kv ([^#\n]+)/gm)) {
+  for (const [, command] of section.matchAll(/^npx --no-install concord-kv ([^#\n]+)/gm)) {
     const { code, stdout, stderr } = await run(command!.trim().split(' '), {
       env: { ...env, CONCORD_OUTPUT: 'json' },
     })

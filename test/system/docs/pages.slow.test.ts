@@ -24,9 +24,10 @@ const markdownOf = (page: string): string =>
 
 /** The plugins of the node that the page tells its reader to start; undefined if it starts none. */
 function pluginsOfNode(page: string): Record<string, true> | undefined {
-  const command = /^npx --no-install concord-kv init(?: --plugins (\S+))? && npx concord-kv start/m.exec(
-    markdownOf(page),
-  )
+  const command =
+    /^npx --no-install concord-kv init(?: --plugins (\S+))? && npx --no-install concord-kv start/m.exec(
+      markdownOf(page),
+    )
   if (command === null) return undefined
   return Object.fromEntries(command[1]?.split(',').map((name) => [name, true]) ?? [])
 }

@@ -44,8 +44,8 @@ function machine(t: TestContext, config: string, variables: Variables = {}) {
   return {
     at,
     env: own,
-    async start(line = 'npx concord-kv start'): Promise<void> {
-      const { args, env } = parse(line, 'npx concord-kv start')
+    async start(line = 'npx --no-install concord-kv start'): Promise<void> {
+      const { args, env } = parse(line, 'npx --no-install concord-kv start')
       running = await startNode(t, at.dir, args, env)
     },
     async stop(): Promise<void> {
@@ -54,7 +54,7 @@ function machine(t: TestContext, config: string, variables: Variables = {}) {
     },
     /** Returns the output; rejects with it unless the exit code is 0. */
     async concord(line: string): Promise<string> {
-      const { args, env } = parse(line, 'npx concord-kv ')
+      const { args, env } = parse(line, 'npx --no-install concord-kv ')
       const { code, stdout, stderr } = await run(args, { env })
       assert.equal(code, 0, stdout + stderr)
       return stdout
@@ -68,9 +68,9 @@ function machine(t: TestContext, config: string, variables: Variables = {}) {
 }
 type Machine = ReturnType<typeof machine>
 
-const BOOTSTRAP = 'npx concord-kv token create --bootstrap'
-const PUT = 'npx concord-kv put orders/1 paid'
-const GET = 'npx concord-kv get orders/1'
+const BOOTSTRAP = 'npx --no-install concord-kv token create --bootstrap'
+const PUT = 'npx --no-install concord-kv put orders/1 paid'
+const GET = 'npx --no-install concord-kv get orders/1'
 
 /** Starts the node, and creates the first token and a key. */
 async function startWithToken(on: Machine): Promise<{ id: string; token: string }> {
@@ -152,7 +152,7 @@ test('the config for R2 writes a backup to a local imitation of S3, from which i
   const { name } = JSON.parse(await on.concord(create!)) as { name: string }
   assert.ok(s3.objects.has(`concord/${name}`))
   await on.concord(verify!.replace('NAME', name))
-  await on.concord('npx concord-kv del orders/1')
+  await on.concord('npx --no-install concord-kv del orders/1')
   const [list, dryRun, restore] = sectionOf('backup.md', 'Restoring').lines.map((line) =>
     line.replace('NAME', name),
   )
@@ -199,7 +199,7 @@ test('an erased value is in no file of the node', async (t) => {
       (file) => file.isFile() && readFileSync(join(file.parentPath, file.name)).includes(secret),
     )
   await on.start()
-  await on.concord(`npx concord-kv put config/password ${secret}`)
+  await on.concord(`npx --no-install concord-kv put config/password ${secret}`)
   await on.stop()
   assert.ok(isOnDisk())
   await on.start()

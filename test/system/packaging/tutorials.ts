@@ -15,7 +15,7 @@ import { environment, root } from './shell.ts'
 const read = (page: string) => readFileSync(join(root, page), 'utf8')
 /** Time for a process to start beside the other stages of the gate. */
 const PATIENCE_MS = 180_000
-const START = 'npx concord-kv start\n'
+const START = 'npx --no-install concord-kv start\n'
 
 /** The blocks of a page, from a heading on. */
 function blocksOf(page: string, heading: string) {
@@ -109,7 +109,7 @@ export function testTutorials(application: () => string): void {
     assert.ok(!node.isClosed, node.stdout + node.stderr)
 
     assert.match(await (await fetch(inline('curl ').slice('curl '.length))).text(), /\btrue\b/)
-    const put = inline('npx concord-kv put ')
+    const put = inline('npx --no-install concord-kv put ')
     const refused = type(t, cwd, put)
     assert.deepEqual(await refused.closed, [2, null])
     assert.match(refused.stderr, /price: found "cheap", expected a number/)

@@ -67,7 +67,7 @@ after(async () => {
 })
 
 test('a printed command runs in cmd.exe as it stands', async () => {
-  const [, printed] = /npx concord-kv (put .*)/.exec(node.output())!
+  const [, printed] = /npx --no-install concord-kv (put .*)/.exec(node.output())!
   const pasted = watched(spawn(`"${process.execPath}" "${concord}" ${printed}`, { shell: true, cwd, env }))
   assert.equal(await pasted.ended, 0, pasted.output())
 })

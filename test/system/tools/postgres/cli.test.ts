@@ -75,7 +75,7 @@ test('verbs reach a process of this machine by the config, also after another on
     await first.ready,
     /PostgreSQL at 127\.0\.0\.1:\d+\/app, schema concord, store verbs +\(0 keys\)/,
   )
-  assert.match(await first.ready, /npx concord-kv token create --bootstrap$/m)
+  assert.match(await first.ready, /npx --no-install concord-kv token create --bootstrap$/m)
   const { token } = JSON.parse((await run(['token', 'create', '--bootstrap'])).stdout) as { token: string }
   const asAdmin: Run = (args) => run(args, { env: { CONCORD_TOKEN: token } })
   assert.equal((await run(['put', 'a', '1'])).code, 4)
