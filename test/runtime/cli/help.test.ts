@@ -64,7 +64,7 @@ test('the help of a verb says where the options of every verb are', () => {
   for (const { name, command } of verbs()) {
     let said = ''
     command.configureOutput({ writeOut: (text) => (said += text) }).outputHelp()
-    assert.match(said, /and those of every verb, such as -o, .*: npx --no-install concord-kv help$/m, name)
+    assert.match(said, /and those of every verb, such as -o .*: npx --no-install concord-kv help$/m, name)
   }
 })
 
@@ -108,7 +108,7 @@ test('after an unknown outcome the advice has only options that the verb has', (
     for (const { name, command } of known) {
       const sentence = sentenceOf(error, { verb: name })
       const options = command.options.map(({ long }) => long)
-      for (const [flag] of sentence.matchAll(/--[a-z-]+/g)) {
+      for (const [flag] of sentence.matchAll(/(?<!npx )--[a-z-]+/g)) {
         assert.ok(options.includes(flag), `${name}: ${sentence}`)
       }
       const [, advised] = /npx --no-install concord-kv ((?:[a-z]+ ?)+)/.exec(sentence) ?? []
