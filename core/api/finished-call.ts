@@ -27,6 +27,12 @@ export type FinishedCall = {
    * the keys that it writes or, when it writes none, reads. Undefined when it names none.
    */
   readonly keys: Key | readonly Key[] | undefined
+  /** The keys that a batch or a transaction has changed. Undefined unless they differ from `keys`. */
+  readonly changedKeys?: readonly Key[] | undefined
+  /** The input field `prefix` of an operation that declares `isAdminChange`, such as a restore. */
+  readonly prefix?: string | undefined
+  /** The operation was called with `dryRun: true`, so it has changed nothing. */
+  readonly isDryRun?: boolean | undefined
   /** What else the call names: a member, an address, the id of a token, the name of a role. Never a value or a secret. */
   readonly target: string | undefined
   /** For a call that failed: whether it may have been applied. */

@@ -17,6 +17,7 @@
 import { AbortError, ConcordError, type ErrorCode, type Outcome } from '../../core/errors.ts'
 import type { Caller, Write } from '../../core/api/hook-events.ts'
 import type { Effect } from '../../core/api/operations.ts'
+import type { Key } from '../../core/api/types.ts'
 import type { ApiEvent } from './operation.ts'
 import type { CoreEvent, Telemetry, TelemetryEvents } from '../../core/telemetry.ts'
 import type { FollowedCall } from '../../core/tracing.ts'
@@ -36,8 +37,21 @@ export interface Called {
   readonly effect: Effect
 }
 
+/** How far the change of an operation reaches. */
+type Scope = Pick<Finished, 'isDryRun' | 'prefix'>
+
+/** Returns the scope of a call of an operation, given its input, which need not be valid. */
+export function scopeOf(
+  { isAdminChange }: { readonly isAdminChange?: boolean | undefined },
+  { dryRun, prefix }: { readonly dryRun?: unknown; readonly prefix?: unknown },
+): Scope | undefined {
+  const hasPrefix = isAdminChange === true && typeof prefix === 'string' && prefix !== ''
+  if (!hasPrefix && dryRun !== true) return undefined
+  return { ...(hasPrefix && { prefix }), ...(dryRun === true && { isDryRun: true }) }
+}
+
 /** Describes a call that reaches a plugin without going through the store, such as a subcommand of the command line. */
-export interface CalledVerb extends Called {
+export interface CalledVerb extends Called, Scope {
   /** Who has made the call, if that is known. */
   readonly actor: string | undefined
   /** What the call acts on other than keys, such as the id of a token or the name of a role. */
@@ -50,6 +64,9 @@ export interface CalledVerb extends Called {
 type Rare =
   | 'within'
   | 'target'
+  | 'changedKeys'
+  | 'prefix'
+  | 'isDryRun'
   | 'outcome'
   | 'records'
   | 'trace'
@@ -282,6 +299,24 @@ export function revisionIn(result: unknown): number | undefined {
     ? result
     : (result as { readonly results?: unknown } | null | undefined)?.results
   return Array.isArray(all) ? revisionOf((all as Done[]).find(hasChanged)) : revisionOf(result as Done)
+}
+
+/**
+ * Notes in the record which keys a batch or a transaction has changed, unless these are all the keys that it names.
+ *
+ * @param steps the keys or the operations that have run, one for each of the `results`.
+ */
+export function recordChanges(
+  record: CallRecord,
+  steps: readonly (Key | { readonly key: Key })[],
+  results: readonly object[],
+): void {
+  const changed = steps.filter((_, at) => hasChanged(results[at]))
+  // Assign in both cases, because a transaction function may commit again after a conflict.
+  record.changedKeys =
+    changed.length === record.keys?.length
+      ? undefined
+      : changed.map((step) => (typeof step === 'string' ? step : step.key))
 }
 
 const hasChanged = (done: Done | null | undefined): boolean =>

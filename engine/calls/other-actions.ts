@@ -50,12 +50,14 @@ export async function authorizeAction(
  */
 export function beginAction(store: StoreContext, action: CalledVerb): BegunCall | undefined {
   const { parts, events, caller } = store
-  const { actor, target, toAdmit, ...called } = action
+  const { actor, target, toAdmit, isDryRun, prefix, ...called } = action
   const span = events.startSpan(called.name, caller, undefined)
   if (toAdmit === undefined && span === undefined && !events.isWanted()) return undefined
   const record = callRecord(called, caller)
   record.actor = actor
   record.target = target
+  record.isDryRun = isDryRun
+  record.prefix = prefix
   const begun = events.begin(record, span)
   try {
     if (toAdmit !== undefined)

@@ -13,7 +13,14 @@ import type { Caller } from '../../core/api/hook-events.ts'
 import type { Observer } from '../node/waiters.ts'
 import type { CoreEvent } from '../../core/telemetry.ts'
 import type { FollowedCall } from '../../core/tracing.ts'
-import { type CallEvents, type CallRecord, callRecord, codeOf, revisionIn } from './call-events.ts'
+import {
+  type CallEvents,
+  type CallRecord,
+  callRecord,
+  codeOf,
+  recordChanges,
+  revisionIn,
+} from './call-events.ts'
 import type { Call, CopiedOptions } from './call-options.ts'
 import { isExpiring } from './ttl.ts'
 import type { StoreOperation } from './operation.ts'
@@ -82,6 +89,8 @@ export class ReportedCall implements Observer {
     // could mean anything. That includes the result of a transaction function, whose revision is recorded elsewhere.
     const isOfUser = this.#operation.result === 'value' || this.#operation.result === 'values'
     if (!isOfUser) this.record.revision = revisionIn(result)
+    const { keys } = this.record
+    if (!isOfUser && Array.isArray(keys) && Array.isArray(result)) recordChanges(this.record, keys, result)
     this.next?.done(result)
     this.#end(undefined)
   }

@@ -69,10 +69,21 @@ export interface AuditEntry {
   readonly key?: string
   /** The pseudonym of that store key, or of a `target` that the application has named. */
   readonly key_hash?: string
-  /** The store keys of a call that acted on several. Present only with `plainKeys`. */
+  /**
+   * The store keys of a call that acted on several. Present only with `plainKeys`. A write that has a `revision` lists
+   * only the keys that it changed.
+   */
   readonly keys?: readonly string[]
   /** The pseudonyms of those store keys. */
   readonly key_hashes?: readonly string[]
+  /** The prefix of the keys to which a restore or an index was limited. Present only with `plainKeys`. */
+  readonly prefix?: string
+  /** The pseudonym of that prefix. */
+  readonly prefix_hash?: string
+  /** Present if the call was a dry run, which only reports what would change. */
+  readonly dry_run?: true
+  /** Present if a write succeeded but changed no key, for example because its condition did not hold. */
+  readonly unchanged?: true
   /**
    * The revision of the change that the call made, or of the data that it read. It is absent if a write changed
    * nothing.
@@ -116,7 +127,7 @@ export interface AuditFilter {
   readonly user?: string
   /** Matches only successful calls (`ok`), or only failed calls (`error`). */
   readonly result?: 'ok' | 'error'
-  /** Matches entries that name this key, whether the log has it in plain text or as a pseudonym. */
+  /** Matches entries that name this key or have it as their `prefix`, whether the log has it in plain text or as a pseudonym. */
   readonly key?: string
 }
 

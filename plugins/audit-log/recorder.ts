@@ -128,14 +128,19 @@ export class Recorder {
     // The writer makes pseudonyms only of keys, so a target that needs one is passed as the entry's key.
     const isTargetHidden = target !== undefined && !this.#options.plainKeys && hasKeyAsTarget(call.operation)
     const kind = this.#kindOf(call, isTargetHidden ? undefined : target)
-    const { keys = isTargetHidden ? target : undefined, revision = 0, endedMs } = call
+    const { changedKeys, prefix, revision = 0, endedMs } = call
+    // Whoever searches for a key takes an entry with a revision for a change of that key. So such an entry leaves out
+    // the keys that the call has named, but not changed.
+    const namedKeys = call.keys ?? (isTargetHidden ? target : undefined)
+    const keys = revision === 0 ? namedKeys : (changedKeys ?? namedKeys)
     if (endedMs !== this.#endedMs) {
       this.#endedMs = endedMs
       this.#endedAtMs = this.#wallMsAt(endedMs)
     }
     const trace = mayHaveTrace(call) ? this.#options.trace() : undefined
     const metadata = sampled === 1 ? undefined : `{"sampled":${sampled}}`
-    const extra = trace === undefined && metadata === undefined ? undefined : { trace, metadata }
+    const hasExtra = trace !== undefined || metadata !== undefined || prefix !== undefined
+    const extra = hasExtra ? { trace, metadata, prefix: prefix && shortened(prefix) } : undefined
     this.#append(kind, this.#endedAtMs, revision, keys, extra)
   }
 
@@ -153,7 +158,8 @@ export class Recorder {
     if (PUBLISHING.has(operation)) return code === 'OK' ? undefined : call
     if (!PUBLISHING.has(within)) return call
     if (code !== 'OK' || !this.#options.messages) return undefined
-    return { ...call, operation: 'publish', within: undefined, keys: channelOfKey(keys![0]!) }
+    const channel = channelOfKey(keys![0]!)
+    return { ...call, operation: 'publish', within: undefined, keys: channel, changedKeys: undefined }
   }
 
   /** Adds an entry that does not describe a call. */
@@ -238,8 +244,11 @@ export class Recorder {
    * previous call. They then get the same object, which the batch stores only once.
    */
   #kindOf(call: Finished, wholeTarget: string | undefined): Kind {
-    const { operation, outcome, actor, caller, within, hasTtl, ttl, compressed } = call
+    const { operation, outcome, actor, caller, within, hasTtl, ttl, compressed, isDryRun } = call
     const code = call.isRefused === true ? 'REFUSED' : call.code
+    // Only the store's own calls have `keys`. Other calls may change something without a revision.
+    const isUnchanged =
+      call.revision === undefined && call.keys !== undefined && call.effect === 'write' && code === 'OK'
     const user = nameAsText(actor)
     const last = this.#last
     const target = wholeTarget === undefined ? undefined : shortened(wholeTarget)
@@ -254,7 +263,9 @@ export class Recorder {
       last.outcome === outcome &&
       last.hasTtl === hasTtl &&
       last.ttl === ttl &&
-      last.compressed === compressed
+      last.compressed === compressed &&
+      last.isDryRun === isDryRun &&
+      last.isUnchanged === isUnchanged
     )
       return last
     this.#bytes += target?.length ?? 0
@@ -269,6 +280,8 @@ export class Recorder {
       hasTtl,
       ttl,
       compressed,
+      isDryRun,
+      isUnchanged,
     }
     return this.#last
   }
@@ -276,7 +289,9 @@ export class Recorder {
   #append(kind: Kind, atMs: number, revision: number, keys: Keys, extra: Extra | undefined): void {
     const batch = this.#batch
     this.#bytes += ENTRY_BYTES
-    if (extra !== undefined) this.#bytes += (extra.metadata?.length ?? 0) + (extra.onBehalfOf?.length ?? 0)
+    if (extra !== undefined)
+      this.#bytes +=
+        (extra.metadata?.length ?? 0) + (extra.onBehalfOf?.length ?? 0) + (extra.prefix?.length ?? 0)
     batch.add(kind, atMs, revision, keys, extra)
     // Send a full batch directly. `flush` would first catch up on other calls, and the batch may have no room for them.
     if (batch.isFull || this.#bytes + batch.keyBytes >= MAX_BYTES) this.#sendBatch()

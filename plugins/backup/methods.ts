@@ -98,6 +98,13 @@ export interface RestoreReport {
   /** The number of keys whose value the restore would change. Only a dry run reports it. */
   readonly changed?: number | undefined
   /**
+   * The names of the paused schedules (`db.schedule`) that the restore would resume, because the backup does not have
+   * them as paused. Only a dry run reports them, and only if there are any.
+   */
+  readonly resumedSchedules?: readonly string[] | undefined
+  /** The names of the schedules that the restore would pause. They are reported like `resumedSchedules`. */
+  readonly pausedSchedules?: readonly string[] | undefined
+  /**
    * The tokens that stop working, because the backup does not contain them or has a different secret for them. Present
    * only if you set `withAuth`.
    */

@@ -17,7 +17,7 @@ import { invalidArgument } from '../../../core/base/arguments.ts'
 import { closable } from '../../helpers/close-source.ts'
 import { isAsyncIterable, isOptionsObject } from '../../../core/base/guards.ts'
 import { AbortError, ConcordError, messageOf } from '../../../core/errors.ts'
-import { type BegunCall, type CalledVerb, revisionIn } from '../../calls/call-events.ts'
+import { type BegunCall, type CalledVerb, revisionIn, scopeOf } from '../../calls/call-events.ts'
 import type { Authorization } from '../context-types.ts'
 import type { AnyDefinition } from '../definition.ts'
 import { invalid } from '../definition-checks.ts'
@@ -32,15 +32,22 @@ import type { Route } from '../routes/routes.ts'
  * report also has two fields from the plugin's declaration of that operation, if there is one:
  * - `effect` says what the call may change. It defaults to the widest effect, `cluster`.
  * - `target` says what the call acts on, such as the id of a token. It is taken from the call's arguments.
+ *
+ * A command's flags `--dry-run` and `--prefix` are reported like the operation's input fields of those names.
  */
 export function operationCalledBy(
   { operations }: Pick<AnyDefinition, 'operations'>,
   { name: words }: Pick<PluginCommand, 'name'>,
-  { actor, arguments: args }: Pick<CommandCall, 'actor'> & { readonly arguments: Record<string, unknown> },
+  call: Pick<CommandCall, 'actor'> & {
+    readonly arguments: Record<string, unknown>
+    readonly options?: Readonly<Record<string, unknown>>
+  },
 ): CalledVerb {
   const name = words.replaceAll(' ', '.')
-  const { effect = 'cluster', target = [] } = operations?.[name] ?? {}
-  return { name, effect, actor, target: targetIn(target, args) }
+  const { actor, arguments: args, options = {} } = call
+  const { effect = 'cluster', target = [], isAdminChange } = operations?.[name] ?? {}
+  const scope = scopeOf({ isAdminChange }, { dryRun: options['dry-run'], prefix: options['prefix'], ...args })
+  return { name, effect, actor, target: targetIn(target, args), ...scope }
 }
 
 /** The argument `call` of `Context.asOperation`. */

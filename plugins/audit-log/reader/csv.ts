@@ -37,6 +37,10 @@ const COLUMNS = [
   // New columns go last, because readers may address columns by their position.
   'ttl_seconds',
   'compressed',
+  'prefix',
+  'prefix_hash',
+  'dry_run',
+  'unchanged',
 ] as const satisfies readonly (keyof AuditEntry)[]
 
 /** Matches a text that begins like a formula. The last four signs are the full-width forms of the first four. */

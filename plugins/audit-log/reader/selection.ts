@@ -78,11 +78,12 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
         hidden = 'user'
       return false
     }
-    const { keys = [], key_hashes: hashes = [] } = entry
-    if (key === undefined || isNamed(key, keyHashes, [entry.key, ...keys], [entry.key_hash, ...hashes]))
-      return true
+    if (key === undefined) return true
+    const keys = [entry.key, entry.prefix, ...(entry.keys ?? [])]
+    const hashes = [entry.key_hash, entry.prefix_hash, ...(entry.key_hashes ?? [])]
+    if (isNamed(key, keyHashes, keys, hashes)) return true
     if (entry.target === key && hasKeyAsTarget(entry.operation)) return true
-    if (keyHashes.length === 0 && (entry.key_hash !== undefined || hashes.length > 0)) hidden = 'key'
+    if (keyHashes.length === 0 && hashes.some((hash) => hash !== undefined)) hidden = 'key'
     return false
   }
   // If the filter names an operation, a matching line contains this text. Checking that avoids parsing most lines.

@@ -33,6 +33,9 @@ export interface Kind {
   /** In seconds. */
   readonly ttl?: number | undefined
   readonly compressed?: boolean | undefined
+  readonly isDryRun?: boolean | undefined
+  /** Whether the call is a write that has succeeded without changing a key. */
+  readonly isUnchanged?: boolean | undefined
 }
 
 /** Trace context of a call, if a plugin traces calls. */
@@ -46,6 +49,8 @@ export interface Extra {
   readonly trace?: Trace | undefined
   /** The user for whom the application acted, in an entry from `db.audit.log`. May be personal data. */
   readonly onBehalfOf?: string | undefined
+  /** The beginning of the keys to which the call was limited. May be personal data. */
+  readonly prefix?: string | undefined
   /** JSON without line breaks. */
   readonly metadata?: string | undefined
 }

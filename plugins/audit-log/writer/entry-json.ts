@@ -27,7 +27,7 @@ const LAST_DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).p
 export class EntryJson {
   readonly #node: string
   /**
-   * Replaces store keys and the names in `onBehalfOf` with keyed hashes. If undefined, they are written in plain text.
+   * Replaces store keys, prefixes and the names in `onBehalfOf` with keyed hashes. If undefined, they are plain text.
    */
   readonly #pseudonyms: Pseudonyms | undefined
   /** Caches the JSON of each `Kind`, an object with the fields that many entries share, such as operation and user. */
@@ -85,7 +85,9 @@ export class EntryJson {
     const ofWrite =
       (hasTtl === true ? ',"has_ttl":true' : '') +
       (ttl === undefined ? '' : `,"ttl_seconds":${ttl}`) +
-      (compressed === true ? ',"compressed":true' : '')
+      (compressed === true ? ',"compressed":true' : '') +
+      (kind.isDryRun === true ? ',"dry_run":true' : '') +
+      (kind.isUnchanged === true ? ',"unchanged":true' : '')
     json = jsonOf(operation) + optionalFields(fields) + ofWrite + `,"node":${this.#node}`
     this.#kindJson.set(kind, json)
     return json
@@ -101,14 +103,20 @@ export class EntryJson {
       : `,"key_hashes":${JSON.stringify(keys.map((key) => pseudonyms.of(key)))}`
   }
 
-  #extra({ trace, onBehalfOf, metadata }: Extra): string {
-    const pseudonyms = this.#pseudonyms
-    const person =
-      onBehalfOf === undefined || pseudonyms === undefined
-        ? { on_behalf_of: onBehalfOf }
-        : { on_behalf_of_hash: pseudonyms.of(onBehalfOf) }
-    const fields = optionalFields({ ...person, trace_id: trace?.trace_id, span_id: trace?.span_id })
+  #extra({ trace, onBehalfOf, prefix, metadata }: Extra): string {
+    const fields = optionalFields({
+      ...this.#personalField('on_behalf_of', onBehalfOf),
+      ...this.#personalField('prefix', prefix),
+      trace_id: trace?.trace_id,
+      span_id: trace?.span_id,
+    })
     return metadata === undefined ? fields : `${fields},"metadata":${metadata}`
+  }
+
+  /** Returns the field `name` with the text, or the field `name_hash` with its pseudonym. */
+  #personalField(name: string, text: string | undefined): Record<string, string | undefined> {
+    if (text === undefined || this.#pseudonyms === undefined) return { [name]: text }
+    return { [`${name}_hash`]: this.#pseudonyms.of(text) }
   }
 }
 

@@ -22,6 +22,8 @@ import {
   deepEqualValues,
   isFromReadTap,
 } from '../../../engine/plugin.ts'
+import type { RestoreReport } from '../methods.ts'
+import { PausedSchedules } from '../paused-schedules.ts'
 import { type Header, damaged } from './header.ts'
 
 /** `differenceOf` lets other work run each time that it has read this many records. */
@@ -128,7 +130,7 @@ export async function* currentKeys(
 }
 
 /** How a restore would change the keys. */
-export interface Difference {
+export interface Difference extends Pick<RestoreReport, 'resumedSchedules' | 'pausedSchedules'> {
   /** The number of the backup's keys that would be restored. It includes those in `added` and `changed`. */
   readonly restored: number
   /** The number of the backup's keys that would be left out because they have expired. */
@@ -165,8 +167,15 @@ export async function differenceOf(
 ): Promise<Difference> {
   const difference = { restored: 0, expired: 0, added: 0, changed: 0, removed: 0 }
   const entries = standing[Symbol.asyncIterator]()
+  const schedules = new PausedSchedules()
+  const nextEntry = async (): Promise<CurrentKey | undefined> => {
+    const next = await entries.next()
+    if (next.done === true) return undefined
+    schedules.note('current', next.value.key, () => next.value.value)
+    return next.value
+  }
   try {
-    let { value: entry } = await entries.next()
+    let entry = await nextEntry()
     let count = 0
     for await (const record of saved) {
       if (++count % STEP_RECORDS === 0) await pause()
@@ -176,22 +185,25 @@ export async function differenceOf(
         continue
       }
       difference.restored++
+      schedules.note('saved', record.key, () =>
+        readHooks({ key: record.key, revision: 0, value: record.value }),
+      )
       // The store's keys that sort before this record have no match in the backup, so a restore would remove them.
       while (entry !== undefined && isBefore(entry.key, record.key)) {
         difference.removed++
-        ;({ value: entry } = await entries.next())
+        entry = await nextEntry()
       }
       if (entry === undefined || entry.key !== record.key) difference.added++
       else {
         if (!readsAs(entry, record, readHooks)) difference.changed++
-        ;({ value: entry } = await entries.next())
+        entry = await nextEntry()
       }
     }
     while (entry !== undefined) {
       difference.removed++
-      ;({ value: entry } = await entries.next())
+      entry = await nextEntry()
     }
-    return difference
+    return { ...difference, ...schedules.changes }
   } finally {
     await entries.return?.()
   }

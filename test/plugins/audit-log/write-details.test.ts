@@ -41,7 +41,10 @@ test('the entry of every write has its TTL, and whether a value was compressed',
   const found = inWords(await entriesOf(db), 'operation', 'has_ttl', 'ttl_seconds', 'compressed')
   assert.deepEqual(found, [...expected, ...expected])
   const csv = (await all(db.audit.export({ format: 'csv', operation: 'txn' }))).join('')
-  assert.match(csv, /,hash,ttl_seconds,compressed\r\n.*,120,'true\r\n/)
+  assert.match(
+    csv,
+    /,hash,ttl_seconds,compressed,prefix,prefix_hash,dry_run,unchanged\r\n.*,120,'true,,,,\r\n/,
+  )
 })
 
 test('the hash chain covers the TTL and the compression', async (t) => {

@@ -18,13 +18,13 @@ interface Home {
   readonly run: (...words: string[]) => Promise<Ran>
 }
 
-async function home(t: TestContext): Promise<Home> {
+async function home(t: TestContext, plugins: object = {}): Promise<Home> {
   const dir = await temporary(t)
   const data = join(dir, 'data')
   const db = await open({
     storage: { dir: data, fsync: 'never' },
     log: { level: 'silent' },
-    plugins: { backup: true },
+    plugins: { backup: true, ...plugins },
   })
   atEnd(t, () => db.close())
   await writeFile(join(dir, 'concord.config.mjs'), 'export default { plugins: { backup: true } }')
@@ -43,6 +43,29 @@ suite('the command line of backups', () => {
     )
     const deleted = await run('cleanup', '--keep-count', '1', '--keep-days', '0', '-o', 'table')
     assert.equal(deleted.stdout, `✓ Deleted 2 old backup(s)\n  ${made[1]!.name}\n  ${made[0]!.name}\n`)
+  })
+
+  test('a preview says that no key would change, and which schedules would be resumed or paused', async (t) => {
+    const { db, run } = await home(t, { 'audit-log': { plainKeys: true } })
+    await db.schedule('report', '0 3 1 1 *', () => undefined)
+    await db.schedule('mail', '0 3 1 1 *', () => undefined)
+    await db.schedules.pause({ name: 'mail' })
+    const { name } = await db.backup.create()
+    await db.schedules.resume({ name: 'mail' })
+    await db.schedule('later', '0 3 1 1 *', () => undefined)
+    for (const schedule of ['report', 'later']) await db.schedules.pause({ name: schedule })
+
+    const { resumedSchedules, pausedSchedules } = await db.backup.restore({ name, dryRun: true })
+    assert.deepEqual([resumedSchedules, pausedSchedules], [['later', 'report'], ['mail']])
+    const restore = async (...flags: string[]) => (await run('restore', name, '-o', 'table', ...flags)).stdout
+    assert.match(await restore('--dry-run'), /resume the paused schedule report\n.*pause the schedule mail/)
+    assert.match(await restore('--dry-run', '--prefix', 'typo/'), /would change no key\.\n.*--prefix.*\n$/)
+    assert.match(await restore('--yes', '--prefix', 'typo/'), /^The restore has changed no key/)
+    const entries = await db.audit.query({ operation: 'backup.restore', key: 'typo/' }).toArray()
+    assert.deepEqual(
+      entries.map((entry) => entry.dry_run),
+      [undefined, true],
+    )
   })
 
   test('a download leaves a partial file of another program alone', async (t) => {

@@ -1,0 +1,62 @@
+// An entry says what its call has changed, and not only what the call has named.
+
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { connect } from '../../../runtime/index.ts'
+import { atEnd } from '../../support/node.ts'
+import { audited, entriesOf, filesOf, inWords } from './log.ts'
+
+test('the entry of a batch or a transaction names only the keys that it has changed', async (t) => {
+  const { db, dir } = await audited(t, { plainKeys: true })
+  const client = await connect(join(dir, 'data'))
+  atEnd(t, () => client.close())
+  const put = (key: string) => ({ op: 'put', key, value: 1 }) as const
+  for (const store of [db, client]) {
+    await store.putMany(['a', 'b'].map((key) => ({ key, value: 1 })))
+    await store.deleteMany(['absent', 'a'])
+    await store.touchMany(['b', 'absent'].map((key) => ({ key, ttl: 60 })))
+    await store.deleteMany(['absent', 'a'])
+    await store.putIf('b', 2, { ifRevision: 0 })
+    await store.txn({ success: [{ op: 'get', key: 'b' }, put('c')], failure: [put('absent')] })
+    await store.txn({ compare: [{ key: 'b', revision: 0 }], success: [put('absent')], failure: [put('d')] })
+    await store.txn({ compare: [{ key: 'b', revision: 0 }], success: [put('absent')] })
+    await store.txn((tx) => {
+      tx.delete('absent')
+      tx.put('e', 1)
+    })
+  }
+  const expected = [
+    'putMany a,b -',
+    'deleteMany a -',
+    'touchMany b -',
+    'deleteMany absent,a true',
+    'putIf - true',
+    'txn c -',
+    'txn d -',
+    'txn absent true',
+    'txn e -',
+  ]
+  assert.deepEqual(inWords(await entriesOf(db), 'operation', 'keys', 'unchanged'), [...expected, ...expected])
+  const ofAbsent = await db.audit.query({ key: 'absent' }).toArray()
+  assert.deepEqual(new Set(inWords(ofAbsent, 'revision')), new Set(['-']))
+})
+
+for (const plainKeys of [true, false]) {
+  test(`the entry of a restore has its prefix, and marks a preview (plainKeys: ${plainKeys})`, async (t) => {
+    const { db, log } = await audited(t, { plainKeys }, { plugins: { backup: true } })
+    await db.put('users/ada/name', 'Ada')
+    const { name } = await db.backup.create()
+    const prefix = 'users/ada/'
+    await db.backup.restore({ name, prefix, dryRun: true })
+    await db.plugin('backup').restore({ name, prefix, dryRun: true }, db, { signal: t.signal })
+    await db.backup.restore({ name, prefix })
+    await db.backup.restore({ name })
+
+    const entries = await db.audit.query({ operation: 'backup.restore', key: prefix }).toArray()
+    const shown = plainKeys ? prefix : '-'
+    assert.deepEqual(inWords(entries, 'prefix', 'dry_run'), [`${shown} -`, `${shown} true`, `${shown} true`])
+    assert.equal([...(await filesOf(log)).values()].join('').includes('users/ada'), plainKeys)
+    assert.equal((await db.audit.verify()).result, 'intact')
+  })
+}
