@@ -171,8 +171,7 @@ function writeContainer(writer: Writer, value: object, depth: number, limit: num
  * is copied without being decoded.
  *
  * In two cases it is decoded and encoded again. At a depth above 1, the value's own nesting could exceed the maximum,
- * which has to be checked. And without `writer.keepsBuffers`, the receiver may not know the tag for a `Buffer`, so that
- * tag has to be replaced.
+ * which has to be checked. And without `writer.keepsBuffers`, the tag for a `Buffer` has to be replaced.
  */
 function writePacked(writer: Writer, value: Packed, depth: number, limit: number): void {
   if (depth <= 1 && writer.keepsBuffers) writer.bytes(bodyOf(value))

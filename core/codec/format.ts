@@ -33,7 +33,7 @@ export const TAG_ARRAY = 0x0f
 export const TAG_OBJECT = 0x10
 export const TAG_MAP = 0x11
 export const TAG_SET = 0x12
-/** Written only where every reader knows it: see `Writer.keepsBuffers`. */
+/** See `Writer.keepsBuffers`. */
 export const TAG_BUFFER = 0x13
 
 /** 0x40 to 0x7f: a string of 0 to 63 units up to U+00FF. */

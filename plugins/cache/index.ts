@@ -41,7 +41,10 @@ declare module '../../engine/private-interfaces/fallback-methods.ts' {
   interface FallbackPlugins {
     cache: typeof cache
   }
-  interface FallbackMethods {
+}
+
+declare module '../../engine/plugin.ts' {
+  interface StoreOperations {
     /**
      * Returns the cache with this name, which all processes of the store share. The name may have 1 to 64 characters,
      * and `T` is the type of the cached values. This method does not contact the store. Only the methods of the

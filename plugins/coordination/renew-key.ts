@@ -2,8 +2,7 @@
 import type { CallOptions, Entry, Guard, Store } from '../../engine/plugin.ts'
 
 /**
- * Sets the TTL again, in seconds. Returns false, and changes nothing, if the key is gone or has been created again. It compares revisions
- * instead of using `guard`, because the first `guard` of a cluster needs every member, and a renewal must need only a quorum.
+ * Sets the TTL again, in seconds. Returns false, and changes nothing, if the key is gone or has been created again.
  *
  * @param cachedEntry an entry of the key with that `createRevision`, which saves a read. It may be outdated.
  */

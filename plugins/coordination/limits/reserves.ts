@@ -22,7 +22,7 @@
  *
  * Start reading at `Reserves.admit`. methods.ts decides which calls come here, and permits.ts how long permits last.
  */
-import { type Clock, ConcordError, type Store } from '../../../engine/plugin.ts'
+import type { Clock, Store } from '../../../engine/plugin.ts'
 import { type Charge, type Grant, Permits, resultOf, withSleep, type Write } from './permits.ts'
 import type { LimitResult } from './types.ts'
 
@@ -34,13 +34,6 @@ export const HOLD_SHARE = 1 / 16
 const SHARE_OF_ROOM = 1 / 16
 /** The capacity of one generation of the cache of counters. `#counterFor` explains the generations. */
 const GENERATION = 5000
-/** How long the process takes no extra units after a write has failed with a code in `CANNOT_HOLD`. */
-const PAUSE_MS = 60_000
-/**
- * Permits of a sliding window or a token bucket need support from every server of the cluster. A write gets one of
- * these errors if a server lacks that support, or does not answer when the support is first needed.
- */
-const CANNOT_HOLD: readonly string[] = ['INVALID_ARGUMENT', 'SLICE_MISSING', 'NOT_READY']
 
 /** One call of a rate limit, with the function that counts it in the store. */
 export interface ReservingCall extends Charge {
@@ -89,8 +82,6 @@ export class Reserves {
   #young: Generation = new Map()
   #old: Generation = new Map()
   #youngCount = 0
-  /** When the latest pause ends (see `PAUSE_MS`). */
-  #pausedUntilMs: number | undefined
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -129,8 +120,7 @@ export class Reserves {
     }
 
     // Take extra units only for a busy counter, whose previous write is so recent that its grant is still valid.
-    const isPaused = this.#pausedUntilMs !== undefined && nowMs < this.#pausedUntilMs
-    const extra = grant === undefined || isPaused ? 0 : extraUnits(call, counter, grant, earlierDemand)
+    const extra = grant === undefined ? 0 : extraUnits(call, counter, grant, earlierDemand)
     if (joinable === undefined) counter.demand = call.cost
     const write = { call, extra, askedMs: nowMs, wallOffsetMs: wallMs - nowMs, promised: 0 }
     return extra === 0 ? this.#writeAlone(counter, write) : this.#writeShared(counter, write)
@@ -149,18 +139,13 @@ export class Reserves {
     return grant === undefined ? write.call.take(0) : resultOf(grant, grant.spareUnits, grant.answeredMs)
   }
 
-  /** Sends the write. Resolves with undefined if it is refused, or if the cluster does not support it (`PAUSE_MS`). */
+  /** Sends the write. Resolves with undefined if it is refused. */
   async #takeWithExtra(counter: Counter, write: SharedWrite): Promise<Grant | undefined> {
     counter.sharedWrites.add(write)
     counter.joinable = write
     try {
       const result = await write.call.take(write.extra)
       return counter.permits.refill(write, result, this.#clock)
-    } catch (error) {
-      const cannotHold = ConcordError.is(error) && CANNOT_HOLD.includes(error.code)
-      if (write.call.isFixedWindow || !cannotHold) throw error
-      this.#pausedUntilMs = this.#clock.monotonicMs() + PAUSE_MS
-      return undefined
     } finally {
       counter.sharedWrites.delete(write)
       if (counter.joinable === write) counter.joinable = undefined

@@ -251,9 +251,6 @@ export interface LimitMethods {
    * @throws `INVALID_ARGUMENT` - the key or an option is invalid.
    * @throws `MEMORY_FULL` - there is no memory left for a new counter. To get an answer instead of this error, set the
    *   option `whenFull` to `allow` or `refuse`.
-   * @throws `SLICE_MISSING`, `NOT_READY` - the first time that you use `blockFor`, every member of the cluster must
-   *   confirm that it supports the option. You get `SLICE_MISSING` if a member's version is too old, and `NOT_READY` if
-   *   a member is down.
    *
    * @example
    * ```ts
@@ -298,9 +295,6 @@ export interface LimitMethods {
      *
      * @throws `INVALID_ARGUMENT`, and the errors of a write.
      * @throws `MEMORY_FULL` - there is no memory left for a new counter, as described above.
-     * @throws `SLICE_MISSING` - a member of the cluster runs a version of Concord without this method.
-     * @throws `NOT_READY` - the cluster is using this method for the first time, and a member is down. Every member
-     *   must first confirm that it supports the method.
      */
     count(input: LimitCountOptions): Promise<LimitCountResult>
     /**

@@ -36,7 +36,6 @@ async function storesOf(t: TestContext, config: Config, use: readonly Plugin[] =
 for (const [owner, others] of [
   ['cache', {}],
   ['acme', {}],
-  ['acme', { cache: true }],
 ] as const) {
   for (const kind of ['operations', 'methods'] as const) {
     test(`the ${kind} of a plugin "${owner}" keep their names beside ${JSON.stringify(others)}`, async (t) => {

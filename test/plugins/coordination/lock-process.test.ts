@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { hostname } from 'node:os'
 import { test } from 'node:test'
-import { lockOperations } from '../../../plugins/coordination/locks/operations.ts'
 import { memoryNode } from '../../support/node.ts'
 import { coordinated } from './lock-fixture.ts'
 
@@ -40,21 +39,4 @@ test('a holder over plain HTTP does not get the process of the node', async (t) 
   })
   assert.equal(response.status, 200, await response.text())
   assert.deepEqual(Object.keys((await db.locks.list())[0]!.holders[0]!), ['id', 'token', 'ttl'])
-})
-
-test('a node that does not know the field grants the lock, and gets the field again after a minute', async (t) => {
-  const { cluster, leader } = await coordinated(t, 1)
-  const { db } = leader
-  const describedHost = () =>
-    db.lock('job', async () => (await db.locks.list())[0]!.holders[0]!.process?.host)
-  const fields = lockOperations['locks.enqueue'].input as { process?: object }
-  const { process: field } = fields
-  const upgrade = () => void Object.assign(fields, { process: field })
-  t.after(upgrade)
-  delete fields.process
-  assert.equal(await cluster.settle(describedHost()), undefined)
-  upgrade()
-  assert.equal(await cluster.settle(describedHost()), undefined)
-  await cluster.advance(60_000)
-  assert.equal(await cluster.settle(describedHost()), hostname())
 })
