@@ -3,6 +3,8 @@ import { createHash } from 'node:crypto'
 import { nameKeyIn } from '../../../core/base/arguments.ts'
 import { Writer } from '../../../core/codec/bytes.ts'
 import { decodeValue, encodeValue } from '../../../core/codec/index.ts'
+import { MAX_VALUE_BYTES } from '../../../core/codec/format.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import type { Write } from '../../../core/api/hook-events.ts'
 import type { Call } from '../call-options.ts'
 
@@ -11,22 +13,37 @@ export function copyOf(value: unknown): unknown {
   return decodeValue(encoded(value))
 }
 
+/** Larger values do not fit into one command of the log (core/machine/commands/command-bytes.ts). */
+const MAX_CALL_BYTES = MAX_VALUE_BYTES + 64 * 1024
+
+/** Copies the values of one call. It stops as soon as they are too large, so that the copies cannot fill the memory. */
+export class ValueCopier {
+  /** The encoded size of the values so far. */
+  bytes = 0
+
+  /** @throws `INVALID_VALUE`, `VALUE_TOO_LARGE`, `BATCH_TOO_LARGE` */
+  copy(key: string, value: unknown): unknown {
+    const copy = encodedFor(key, value)
+    this.bytes += copy.length
+    if (this.bytes <= MAX_CALL_BYTES) return decodeValue(copy)
+    const text = `one call has more than ${MAX_CALL_BYTES} bytes: write fewer keys, or smaller values`
+    throw new ConcordError('BATCH_TOO_LARGE', text, { details: { limit: MAX_CALL_BYTES } })
+  }
+}
+
 /** The writes with copied values, and the encoded size of these values. */
 export function copyWrites(writes: readonly Write[]): {
   readonly own: readonly Write[]
   readonly bytes: number
 } {
-  let bytes = 0
-  const copies = writes.map((write) => {
-    if (write.op !== 'put') return write
-    const copy = encodedFor(write)
-    bytes += copy.length
-    return { ...write, value: decodeValue(copy) }
-  })
-  return { own: copies, bytes }
+  const copier = new ValueCopier()
+  const copies = writes.map((write) =>
+    write.op === 'put' ? { ...write, value: copier.copy(write.key, write.value) } : write,
+  )
+  return { own: copies, bytes: copier.bytes }
 }
 
-function encodedFor({ key, value }: Write & { readonly op: 'put' }): Uint8Array {
+function encodedFor(key: string, value: unknown): Uint8Array {
   try {
     return encoded(value)
   } catch (error) {
