@@ -34,7 +34,7 @@ test('calls that wait for a takeover keep their arguments', async (t) => {
   for (const { key, value } of entries) assert.equal(key, `rows/${value.n}`)
 })
 
-test('a node without Buffers and records gets plain values, as they were at the call', async (t) => {
+test('a node gets the values and the input of an operation as they were at the call', async (t) => {
   const received: unknown[] = []
   const answer = ({ id, values }: Message, _: unknown, say: (message: Partial<Message>) => void): void => {
     received.push(...values)
@@ -46,8 +46,8 @@ test('a node without Buffers and records gets plain values, as they were at the 
   const calls = [db.put('k', { bytes }), db.count({ where: { path: [], eq: bytes } })]
   bytes.fill(2)
   await Promise.all(calls)
-  const plain = new Uint8Array([1])
-  assert.deepEqual(received, [{ bytes: plain }, { where: { path: [], eq: plain } }])
+  const atCall = Buffer.from([1])
+  assert.deepEqual(received, [{ bytes: atCall }, { where: { path: [], eq: atCall } }])
 })
 
 test('the values of a burst are bounded, and their room is free again afterwards', async (t) => {

@@ -22,8 +22,8 @@ interface Script {
   clusterId?: string | undefined
   revision?: number
   contactMs?: number
-  /** `old`: it does not know the request `progress`. An error is the answer to every read. */
-  mode?: 'silent' | 'broken' | 'old' | ConcordError | undefined
+  /** An error is the answer to every read. */
+  mode?: 'silent' | 'broken' | ConcordError | undefined
   /** Reads that it has left unanswered. */
   unanswered?: number
   /** If set, it collects the answers to reads, for the test to send. */
@@ -48,8 +48,6 @@ async function clientOf(
         if (mode === 'broken') end()
         else if (mode === 'silent' || Number(given?.['minRevision']) > revision)
           script.unanswered = (script.unanswered ?? 0) + (method === 'get' ? 1 : 0)
-        else if (method === 'progress' && mode === 'old')
-          fail(new ConcordError('INVALID_ARGUMENT', 'no such method'))
         else if (method === 'progress') answer({ revision, contactMs })
         else if (method === 'put') answer({ revision })
         else if (method === 'delete') answer({ deleted: false, revision })
@@ -75,7 +73,7 @@ async function readers(db: Remote, options: object = EVENTUAL): Promise<string> 
 
 test('only eventual reads go to all nodes in turn, unless that is turned off', async (t) => {
   stopSystemClock(t)
-  const db = await clientOf(t, { a: {}, b: { mode: 'old' }, c: {} })
+  const db = await clientOf(t, { a: {}, b: {}, c: {} })
   assert.equal(await readers(db), 'abcabc')
   assert.equal(await readers(db, {}), 'aaaaaa')
   assert.equal(await readers(await clientOf(t, { a: {}, b: {} }, { spreadReads: false })), 'aaaaaa')

@@ -67,7 +67,7 @@ describe('concord dev', () => {
       [],
     )
     const left = readdirSync(join(cwd, '.concord-dev'), { recursive: true, encoding: 'utf8' })
-    // An empty .lock and endpoint.json remain by design; they name no process.
+    // An empty .lock remains by design; it names no process.
     assert.deepEqual(
       left.filter((path) => /\/lock|\.sock|endpoint$/.test(path)),
       [],

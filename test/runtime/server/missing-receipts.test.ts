@@ -27,7 +27,7 @@ test('the failures of cancelled requests do not pile up in the node', async (t) 
     for (let frame = reader.next(); frame !== undefined; frame = reader.next())
       if (readMessage(frame).kind === KIND.failure) failures++
   })
-  const hello = { kind: KIND.hello, head: { protocols: [PROTOCOL], version: 'test', paces: true } }
+  const hello = { kind: KIND.hello, head: { protocols: [PROTOCOL], version: 'test' } }
   const keys = Array.from({ length: 10 }, () => 'large')
   socket.write(bytesOf(hello, { id: 1, head: { method: 'getMany', keys } }))
   await until('the answer has begun', () => reader.awaitsPart)

@@ -116,15 +116,15 @@ for (const [how, config] of Object.entries(CONFIGS)) {
   })
 }
 
-test('a client that does not know Buffers gets plain bytes, uncompressed', async (t) => {
+test('a client gets compressed values uncompressed', async (t) => {
   const { node, raw } = await setUp(t, { plugins: { compression: true } })
   await node.put('k', [Buffer.alloc(50_000)])
-  const old = await raw()
-  old.send({ id: 1, head: { method: 'get', key: 'k' } })
-  old.send({ id: 2, head: { method: 'operation', name: 'queryPage', effect: 'read' }, values: [{}] })
-  const value = [new Uint8Array(50_000)]
-  assert.deepEqual((await old.message(({ id }) => id === 1)).values, [value])
-  assert.deepEqual(Object((await old.message(({ id }) => id === 2)).values[0]).entries[0].value, value)
+  const client = await raw()
+  client.send({ id: 1, head: { method: 'get', key: 'k' } })
+  client.send({ id: 2, head: { method: 'operation', name: 'queryPage', effect: 'read' }, values: [{}] })
+  const value = [Buffer.alloc(50_000)]
+  assert.deepEqual((await client.message(({ id }) => id === 1)).values, [value])
+  assert.deepEqual(Object((await client.message(({ id }) => id === 2)).values[0]).entries[0].value, value)
 })
 
 const largeGet = (db: Store): Promise<unknown> => db.get(KEYS[0]!, PATIENT)
