@@ -108,7 +108,7 @@ export class PostgresNode extends Node implements StartableLog {
   readonly ticker: Ticker
   readonly commitEvent: TelemetryEvent<TelemetryEvents['log.commit']>
 
-  /** Warnings about unsafe settings of the server, as of the last `checkSettings`. */
+  /** Warnings about unsafe settings of the server, and about processes that are too old. */
   unsafe: readonly string[] = []
   // These four describe the local disk of a Raft node. This node keeps no log on a local disk.
   readonly isFull = false
@@ -121,6 +121,7 @@ export class PostgresNode extends Node implements StartableLog {
   readonly #recovered: CommittedEntry[]
   readonly #expiryDelayMs: number
   #checkSettingsAtMs = Infinity
+  #unsafeSettings: readonly string[] = []
 
   constructor(parts: PostgresParts, start: PostgresStart) {
     const { database, store, snapshotLoader, ports, limits, events, entropy, logger } = parts
@@ -248,7 +249,7 @@ export class PostgresNode extends Node implements StartableLog {
     // A due key needs a round, which confirms the time. Skip that on a read-only server: the key cannot be deleted
     // there and would stay due, and each round would open a new connection.
     if (isKeyDue && !this.rounds.isReadOnly) this.rounds.request()
-    this.processes.tick()
+    void this.processes.tick()?.then(() => this.#renewWarnings())
     this.sharedSnapshots.maybeSnapshot()
     this.#stalledSessions.maybeEnd(nowMs)
     if (nowMs >= this.#checkSettingsAtMs) void this.checkSettings()
@@ -260,7 +261,13 @@ export class PostgresNode extends Node implements StartableLog {
    */
   async checkSettings(): Promise<void> {
     this.#checkSettingsAtMs = this.nowMs() + SETTINGS_MS
-    const unsafe = await unsafeSettings(this.database, { background: true }).catch(() => this.unsafe)
+    const checking = unsafeSettings(this.database, { background: true })
+    this.#unsafeSettings = await checking.catch(() => this.#unsafeSettings)
+    this.#renewWarnings()
+  }
+
+  #renewWarnings(): void {
+    const unsafe = [...this.#unsafeSettings, ...this.processes.tooOld]
     for (const text of unsafe) if (!this.unsafe.includes(text)) this.#logger.warn(text)
     this.unsafe = unsafe
   }

@@ -23,9 +23,11 @@ import type { Member, MemberState, MemberStatus } from '../../core/api/status.ts
 import { keepAliveDuring, within } from '../../engine/helpers/deadline.ts'
 import { retry } from '../../engine/helpers/retry.ts'
 import { succeeds } from '../../engine/helpers/succeeds.ts'
+import { isTooOld, tooOldMessage } from '../../engine/helpers/version.ts'
 import { type Clock, sleep } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
 import { type Settings, activeSlice, checkSettings, isUnused, stateHash } from '../../core/machine/index.ts'
+import { APPLY_VERSION } from '../../core/machine/settings.ts'
 import type { AdminRequest } from '../../engine/node/admin.ts'
 import { MemberQueries } from '../../engine/node/member-checks/member-queries.ts'
 import { objectionTo } from '../../engine/node/member-checks/support-check.ts'
@@ -103,7 +105,8 @@ export class Processes implements OtherMembers {
   /**
    * Adds this process to the table, and puts the settings of its config into effect unless another process objects.
    *
-   * @throws `PLUGIN_FAILED` - the `configure` of a slice has failed. `NOT_READY`, `STOPPED`.
+   * @throws `UNSUPPORTED` - a live process is too old. `PLUGIN_FAILED` - the `configure` of a slice has failed.
+   *   `NOT_READY`, `STOPPED`.
    */
   join(deadline: CallDeadline): Promise<void> {
     return keepAliveDuring(this.#clock, deadline, this.#join(deadline))
@@ -123,11 +126,13 @@ export class Processes implements OtherMembers {
 
   /**
    * Waits while another process announces something that this one does not support. The strong read catches up with
-   * the log, so this process stops here if such an entry was written.
+   * the log, so this process stops here if such an entry was written. It also stops beside a process that is too old.
    */
   async #awaitUnsupportedAnnouncements(deadline: CallDeadline): Promise<void> {
     for (;;) {
       await this.#refreshBy(deadline, 'reports')
+      const [tooOld] = this.tooOld
+      if (tooOld !== undefined) throw new ConcordError('UNSUPPORTED', tooOld, { outcome: 'not-applied' })
       const mustWait = this.roster.reports.rows.some((row) => this.#announcesUnsupported(row))
       await this.#node.readPoint('strong', 0, deadline)
       if (!mustWait) return
@@ -135,11 +140,14 @@ export class Processes implements OtherMembers {
     }
   }
 
-  /** Starts an upkeep if one is due. Called at the ticks of the node's regular timer, while the database answers. */
-  tick(): void {
-    if (this.#phase !== 'joined' || this.#isInUpkeep) return
+  /**
+   * Starts an upkeep if one is due, and returns its promise, which never rejects. Called at the ticks of the node's
+   * regular timer, while the database answers.
+   */
+  tick(): Promise<void> | undefined {
+    if (this.#phase !== 'joined' || this.#isInUpkeep) return undefined
     this.schedule.noteCompaction(this.#node.ports.changeLog?.compaction.erasedThrough ?? 0)
-    if (this.schedule.isDue) void this.#runUpkeep()
+    return this.schedule.isDue ? this.#runUpkeep() : undefined
   }
 
   /**
@@ -150,9 +158,36 @@ export class Processes implements OtherMembers {
     this.#isInUpkeep = true
     this.schedule.beginInterval()
     const isSent = await succeeds(this.roster.refresh('heartbeat'))
+    if (isSent && this.#hasUnknownOlderProcess()) await succeeds(this.roster.refresh('reports'))
     if (isSent) await succeeds(this.#agree({ deadlineMs: this.#node.nowMs() + HEARTBEAT_MS }))
     else this.schedule.hurryFor(0)
     this.#isInUpkeep = false
+  }
+
+  /**
+   * A warning for each live process whose version is too old. Such a process does not look at versions, so it can start
+   * beside this one. This one then keeps running, because a stray process must not take the application down.
+   */
+  get tooOld(): string[] {
+    const live = new Set(this.roster.others.flatMap(({ id, liveness }) => (liveness === 'live' ? id : [])))
+    return this.roster.reports.rows.flatMap(({ id, report }) => {
+      if (report === undefined || !live.has(id) || !isTooOld(report.state.version)) return []
+      const { pid, host } = report.place
+      return tooOldMessage(`the process ${nameOf(id)} (pid ${pid} on ${host})`, report.state.version)
+    })
+  }
+
+  /**
+   * Whether a process supports less than this one, and its version has not been read. Only whole reports name the
+   * version, and they are too large to be read with every heartbeat.
+   */
+  #hasUnknownOlderProcess(): boolean {
+    const { others, reports } = this.roster
+    return others.some(
+      ({ id, brief }) =>
+        (brief?.support.bounds['applyVersion']?.[1] ?? APPLY_VERSION) < APPLY_VERSION &&
+        !reports.rows.some((row) => row.id === id),
+    )
   }
 
   /** Removes this process's row. Never rejects: if the row stays, another process removes it later. */

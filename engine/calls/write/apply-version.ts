@@ -1,4 +1,4 @@
-/** Raises the cluster's apply version for a write that needs a newer one, such as the first write with a guard. */
+/** Raises the cluster's apply version for a write that needs one above `BASE_APPLY_VERSION`. */
 import { ConcordError } from '../../../core/errors.ts'
 import { type PermissionsRevision, SEVERAL_PERMISSION_KEYS_VERSION } from '../../../core/machine/index.ts'
 import type { CallDeadline, ReplicatedLog } from '../../node/replicated-log.ts'

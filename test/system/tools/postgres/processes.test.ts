@@ -445,18 +445,26 @@ test('a starting process removes abandoned rows, and those of ended processes of
   assert.deepEqual([await store.row('abandoned'), await store.row('killed')], [undefined, undefined])
 })
 
-test('the apply version is raised when no process lacks it', async (t) => {
+test('a process refuses to start beside one that is too old, and warns of one that starts later', async (t) => {
   const store = newStore(t)
   const db = await store.start('new')
-  await store.leaveRow('old', 'new', -60_000, ({ support }) => ({
-    support: { ...support, bounds: { ...support.bounds, applyVersion: [1, 5] } },
-  }))
-  const { revision } = await db.put('lock', 1)
-  const guard = { key: 'lock', createRevision: revision }
-  await assert.rejects(db.put('k', 1, { guard }), { code: 'UNSUPPORTED', message: /the version of old/ })
-  await store.remove('old')
-  await db.put('k', 1, { guard })
-  assert.equal((await db.status()).settings['applyVersion'], 6)
+  const leaveRowOf = (version: string): Promise<void> =>
+    store.leaveRow(version, 'new', -60_000, ({ support, state }) => ({
+      support: { ...support, bounds: { ...support.bounds, applyVersion: [1, 7] } },
+      state: { ...state, version },
+    }))
+  await leaveRowOf('0.1.4')
+  await store.start('second')
+  await leaveRowOf('0.1.3')
+  const message = /^the process 0\.1\.3 \(pid \d+ on .+\) runs concord-kv 0\.1\.3, .* upgrade through 0\.1\.4/
+  const isWarnedOf = async (): Promise<boolean> =>
+    (await db.status()).unsafe.some((line) => message.test(line))
+  await until('the running process warns', isWarnedOf)
+  await assert.rejects(store.start('third'), { code: 'UNSUPPORTED', message })
+  assert.equal(await store.row('third'), undefined)
+  await db.put('k', 1)
+  await store.remove('0.1.3')
+  await store.start('third')
 })
 
 test('limits and replicated options take effect when every process has them', async (t) => {
