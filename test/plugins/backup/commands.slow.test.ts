@@ -46,7 +46,7 @@ suite('the command line of backups', () => {
   })
 
   test('a preview says that no key would change, and which schedules would be resumed or paused', async (t) => {
-    const { db, run } = await home(t, { 'audit-log': { plainKeys: true } })
+    const { db, run } = await home(t, { coordination: true, 'audit-log': { plainKeys: true } })
     await db.schedule('report', '0 3 1 1 *', () => undefined)
     await db.schedule('mail', '0 3 1 1 *', () => undefined)
     await db.schedules.pause({ name: 'mail' })
