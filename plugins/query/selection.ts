@@ -42,10 +42,7 @@ export interface Selection<T = unknown> {
    *   `connect()`, or with the config option `shared` or `thread`.
    */
   readonly regex?: string | RegExp
-  /**
-   * Another name for `regex`. Prefer `regex`, because the option `pattern` of `db.watch` is a glob, and the two are
-   * easy to confuse.
-   */
+  /** Another name for `regex`. */
   readonly pattern?: string | RegExp
   /**
    * Matches the keys from `from` to `to`, including both. Keys are compared by their UTF-8 bytes. The two keys do not

@@ -255,7 +255,7 @@ test('publish is refused with the reason while a member cannot hide messages', a
   await cluster.start('n3', {}, { plugins: ON })
   await cluster.node('n1').db.publish('a', 1, { timeoutMs: 20_000 })
 
-  // After the slice is retired, a member may return with an earlier version.
+  // After the slice is retired, a member may return without the plugin.
   await cluster.node('n1').db.cluster.retire('event-stream')
   await cluster.stop('n3')
   await cluster.leader()

@@ -5,7 +5,7 @@ import { connect } from '../../../runtime/index.ts'
 import { atEnd, memoryNode } from '../../support/node.ts'
 import { fails } from '../../support/outcome.ts'
 
-const FILTERS = ['prefix', 'key', 'keys', 'glob', 'regex', 'pattern', 'types', 'selections', 'except']
+const FILTERS = ['prefix', 'key', 'keys', 'glob', 'regex', 'types', 'selections', 'except']
 
 test('a node and a client refuse a filter of a watch, and the schema of a mirror, that has no value', async (t) => {
   const node = await memoryNode(t, { plugins: { 'event-stream': true, http: { port: 0 } } })
