@@ -166,7 +166,9 @@ class MulticastDiscovery implements Discovery {
       socket.once('close', () => reject(new Error('closed')))
       // Bind to the group's address, so that other datagrams to this port are not received. On Windows, bind to all
       // addresses instead.
-      socket.bind({ port, address: process.platform === 'win32' ? '0.0.0.0' : group }, () => {
+      const address = process.platform === 'win32' ? '0.0.0.0' : group
+      // Without `exclusive`, the workers of node:cluster would share one socket, and only one could join the group.
+      socket.bind({ port, address, exclusive: true }, () => {
         socket.removeListener('error', reject)
         resolve()
       })
