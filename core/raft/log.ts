@@ -18,7 +18,7 @@
  * 2. durableIndex <= max(stagedIndex, snapshot.index), and stagedIndex <= lastIndex.
  * 3. memberships[0] is the snapshot's membership. The others come from the entries after the snapshot, oldest first.
  * 4. Entries at or below the snapshot's index are committed, and are never truncated.
- * 5. base.index <= releasedIndex <= stagedIndex. Released entries are committed.
+ * 5. base.index <= releasedIndex <= stagedIndex. Released entries are committed, unless a start found them unloaded.
  * 6. termStarts has the start of every term that begins after the base, and of the latest earlier terms, if known.
  *
  * See sections 3.5, 3.8, 5.1 and Figure 5.3 of the Raft thesis. Marks such as H16 name the known failure that a rule
@@ -68,7 +68,7 @@ const MEMBER_BYTES = 128
 const TOMBSTONE_BYTES = 48
 
 export function entryBytes(entry: Entry): number {
-  return ENTRY_OVERHEAD_BYTES + entry.data.length + membershipBytes(entry.membership)
+  return ENTRY_OVERHEAD_BYTES + (entry.unloadedBytes ?? entry.data.length) + membershipBytes(entry.membership)
 }
 
 function membershipBytes(membership: Membership | undefined): number {
@@ -136,6 +136,8 @@ export function* recoverLog(
     append(log, entries.slice(at, at + STEP_ENTRIES))
     yield
   }
+  const lastUnloaded = entries.findLast(({ unloadedBytes }) => unloadedBytes !== undefined)
+  log.releasedIndex = Math.max(log.releasedIndex, lastUnloaded?.index ?? 0)
   log.durableIndex = lastIndex(log)
   log.stagedIndex = lastIndex(log)
   return { log, stale: false }
@@ -211,6 +213,7 @@ export function truncate(log: Log, from: Index): void {
     log.stagedIndex = from - 1
   }
   log.durableIndex = Math.min(log.durableIndex, from - 1)
+  log.releasedIndex = Math.min(log.releasedIndex, from - 1)
   while (log.memberships.at(-1)!.index >= from) log.memberships.pop()
   while ((log.termStarts.at(-1)?.index ?? 0) >= from) log.termStarts.pop()
 }

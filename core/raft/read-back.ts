@@ -4,9 +4,9 @@
  * index, term and size stay. If a follower needs released entries, the leader reads them back from the disk.
  *
  * This folder does no I/O itself. replication.ts asks for the read in a `Ready`, the list of work that the surrounding
- * code carries out after each turn (one batch of inputs). The result comes back later, in `onEntriesRead`. Released
- * entries are committed and so never change, which keeps the result valid whatever has happened since the request. It
- * is sent only if the follower still needs exactly these entries.
+ * code carries out after each turn (one batch of inputs). The result comes back later, in `onEntriesRead`. An index
+ * and a term identify an entry, so the result is valid if the log still has these, whatever has happened since the
+ * request. It is sent only if the follower still needs exactly these entries.
  */
 import { bytesBetween, release, termAt } from './log.ts'
 import type { RaftState } from './raft.ts'

@@ -111,7 +111,8 @@ export interface Ready {
   readonly installed?: SnapshotMeta | undefined
   /**
    * Entries to apply, in order and each exactly once. They are durable on this node. Their total size is limited by
-   * `maxReadyBytes`, and `hasReady` stays true while more are waiting.
+   * `maxReadyBytes`, and `hasReady` stays true while more are waiting. The driver must read the data of an entry with
+   * `unloadedBytes` from its disk.
    */
   readonly committed: readonly Entry[]
   readonly reads: readonly ReadAnswer[]

@@ -60,6 +60,8 @@ export interface Entry {
   readonly wallTime: number
   /** Encoded commands; empty unless `kind` is `commands`. */
   readonly data: Uint8Array
+  /** Set if a start has left the data on disk, to save memory. `data` is then empty, and this is its real length. */
+  readonly unloadedBytes?: number | undefined
   /** Present exactly when `kind` is `membership`. */
   readonly membership?: Membership | undefined
 }

@@ -11,19 +11,17 @@
  * at about the same position then share those blocks, instead of each loading them from the store.
  */
 import { ConcordError } from '../../core/errors.ts'
+import { sizeOfQueue } from '../helpers/queue-sizes.ts'
 import type { ChangeStore } from '../ports.ts'
 import type { Block } from './block.ts'
 import { storedBlock } from './restores.ts'
 
 /** The memory limit for recently written or loaded blocks. These blocks are also in the store. */
 const RECENT_BYTES = 8 * 1024 * 1024
+/** The queue holds at least two commands of the largest size, and the reserve. */
+const LEAST_WAITING_BYTES = 40 * 1024 * 1024
 /**
- * The memory limit for blocks that wait to be written. It is enough for a few seconds of full load. Before it is
- * reached, engine/node/pacing.ts slows down the callers on this node, or all callers if this node is the leader.
- */
-const WAITING_BYTES = 128 * 1024 * 1024
-/**
- * A reserve at the end of `WAITING_BYTES`. A recorded change normally includes the key's previous value. When only this
+ * A reserve at the end of the queue. A recorded change normally includes the key's previous value. When only this
  * reserve is left, large previous values are omitted, so that later changes still fit. See `roomBytes`.
  */
 const HEADROOM_BYTES = 8 * 1024 * 1024
@@ -49,6 +47,11 @@ export interface BlockWriterOwner {
 export class BlockWriter {
   readonly #store: ChangeStore
   readonly #owner: BlockWriterOwner
+  /**
+   * The memory limit for blocks that wait to be written. Before it is reached, engine/node/pacing.ts slows down the
+   * callers on this node, or all callers if this node is the leader.
+   */
+  readonly #maxWaitingBytes = Math.max(sizeOfQueue('changes'), LEAST_WAITING_BYTES)
   /** The queue, oldest first. A block stays in it until its write has finished. */
   #waiting: Block[] = []
   #waitingBytes = 0
@@ -71,18 +74,18 @@ export class BlockWriter {
   add(block: Block): void {
     this.#waiting.push(block)
     this.#waitingBytes += block.sizeBytes
-    if (this.#waitingBytes > WAITING_BYTES) this.#owner.lost()
+    if (this.#waitingBytes > this.#maxWaitingBytes) this.#owner.lost()
     else this.#working ??= this.#work()
   }
 
   /** How full the queue is, from 0 (empty) to 1 (at its memory limit). */
   get backlog(): number {
-    return this.#waitingBytes / WAITING_BYTES
+    return this.#waitingBytes / this.#maxWaitingBytes
   }
 
   /** How many more bytes fit into the queue without using `HEADROOM_BYTES`. Negative once the headroom is in use. */
   get roomBytes(): number {
-    return WAITING_BYTES - HEADROOM_BYTES - this.#waitingBytes
+    return this.#maxWaitingBytes - HEADROOM_BYTES - this.#waitingBytes
   }
 
   /** False while the block waits to be written. */

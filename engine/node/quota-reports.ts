@@ -80,7 +80,14 @@ export function memoryQuotaWarning(status: MemoryStatus): string | undefined {
   const level = levelAt(usedShare({ bytes: status.usedBytes, heapBytes: status.heapUsedBytes }, status))
   if (level === 'ok') return undefined
   const when = level === 'full' ? 'are refused' : 'will be refused at the quota'
-  return `${quotaNameOf(status)}: the store uses ${describeMemory(status)}. Writes that add data ${when}: ${remedyFor(status)}`
+  return `${quotaNameOf(status)}: the store uses ${describeMemory(status)}. Writes that add data ${when}: ${remedyFor(status)}${higherQuotaFor(status)}`
+}
+
+/** Tells a store that is above its quota, although its container could hold the data, what to set. */
+function higherQuotaFor(status: MemoryStatus): string {
+  const { usedBytes, quotaBytes, capacityBytes } = status
+  if (scarcestOf(status) !== 'memory' || usedBytes <= quotaBytes || usedBytes >= capacityBytes) return ''
+  return `. If nothing else needs the memory, set limits.memoryBytes to more than ${usedBytes}, and at most ${capacityBytes}`
 }
 
 /** @param after the use if `subject` were carried out. */

@@ -27,6 +27,7 @@ import type { Entry, SnapshotMeta } from '../../core/raft/index.ts'
 import { startOfLog } from './initial-state.ts'
 import type { NodePorts } from './node-state.ts'
 import { unusableStateError } from './state-errors.ts'
+import { visitCommands } from './unloaded-entries.ts'
 import { CatchUpSlice } from '../../core/base/catch-up.ts'
 
 /** Maximum time before yielding to the event loop. */
@@ -68,7 +69,7 @@ export async function recover(
   const durationMs = ports.clock.monotonicMs() - startedMs
   const loaded = reader && { index: snapshot.index, sizeBytes: reader.sizeBytes, durationMs }
   const log = await ports.log.recover(snapshot.index, snapshot.term, (entries) =>
-    inSteps(checkEntries(entries, snapshot.index), ports.clock),
+    visitCommands(entries, snapshot.index, ports, checkEntry),
   )
   await ports.changeLog?.recover({ machine, snapshot, entries: log.entries })
   // A crash may have left an older snapshot behind. Delete it, because the next snapshot needs the space.
@@ -80,16 +81,12 @@ export async function recover(
  * Throws `UNSUPPORTED` if a newer version of Concord has written an entry that this version cannot apply. That must be
  * found before this node adds to the log. A damaged entry is ignored here, and reported when it is applied.
  */
-function* checkEntries(entries: readonly Entry[], snapshotIndex: number): Generator<void, void> {
-  for (const { index, kind, data } of entries) {
-    if (index <= snapshotIndex || kind !== 'commands') continue
-    try {
-      checkSupported(data)
-    } catch (cause) {
-      const error = unusableStateError(cause, `entry ${index}`)
-      if (ConcordError.is(error) && error.code === 'UNSUPPORTED') throw error
-    }
-    yield
+function checkEntry({ index, data }: Entry): void {
+  try {
+    checkSupported(data)
+  } catch (cause) {
+    const error = unusableStateError(cause, `entry ${index}`)
+    if (ConcordError.is(error) && error.code === 'UNSUPPORTED') throw error
   }
 }
 

@@ -23,6 +23,7 @@ import { waitAtMost } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { type Machine, snapshotSource } from '../../core/machine/index.ts'
 import type { CatchUpRoom, SnapshotMeta } from '../../core/raft/index.ts'
+import { sizeOfQueue } from '../helpers/queue-sizes.ts'
 import { codesOf } from '../helpers/temporary-errors.ts'
 import type { SnapshotStore } from '../ports.ts'
 import { type BacklogLimits, LogBacklog } from './log-backlog.ts'
@@ -37,8 +38,6 @@ const CHUNK_BYTES = 64 * 1024
  * and `snapshot.logBytes` together. That log may take the share `ofSpareMemory` of the memory that the data leaves free.
  */
 const CATCH_UP = { factor: 4, ofSpareMemory: 1 / 4 }
-/** A snapshot fails if the old versions that it has to keep grow beyond this size. */
-const OLD_VERSIONS_BYTES = 256 * 1024 * 1024
 /**
  * A snapshot that has made no progress for this long counts as stuck, and is not worth waiting for. The time is
  * generous, because the last step may sync and delete gigabytes.
@@ -86,6 +85,8 @@ export class Snapshots {
   readonly backlog: LogBacklog
   readonly #ports: SnapshotPorts
   readonly #node: SnapshottingNode
+  /** A snapshot fails if the old versions that it has to keep grow beyond this size. */
+  readonly #maxOldVersionsBytes = sizeOfQueue('oldVersions')
   /** The snapshot that is being taken. */
   #running: Promise<SnapshotDone> | undefined
   /** While that snapshot reads the machine: its view, and the size of its old versions as of the last applied entry. */
@@ -254,7 +255,7 @@ export class Snapshots {
     const { revision } = machine
     const { dropThrough } = this.schedule
     const meta = this.#node.snapshotMeta(machine.appliedIndex)
-    const source = snapshotSource(machine, OLD_VERSIONS_BYTES)
+    const source = snapshotSource(machine, this.#maxOldVersionsBytes)
     this.#reading = { source, oldVersionsBytes: 0 }
     // The change log is the history of changes that watches read. This ends its open block, not the change log itself.
     changeLog?.close()
@@ -320,7 +321,7 @@ export class Snapshots {
    */
   lag(spareBytes: number, queuedBytes = 0): number {
     const ofLog = this.backlog.shareOfLimit(spareBytes, queuedBytes)
-    const ofOldVersions = (this.#reading?.oldVersionsBytes ?? 0) / OLD_VERSIONS_BYTES
+    const ofOldVersions = (this.#reading?.oldVersionsBytes ?? 0) / this.#maxOldVersionsBytes
     return Math.min(1, Math.max(ofLog, ofOldVersions))
   }
 

@@ -37,7 +37,7 @@ export interface RecoveredLog {
   readonly hardState: HardState
   /**
    * The entries in ascending order, without gaps. Recovery fails if entries are missing between the newest snapshot and
-   * the start of the log.
+   * the start of the log. A store with `readEntries` may leave the data of entries on disk (`Entry.unloadedBytes`).
    */
   readonly entries: readonly Entry[]
   /**
@@ -92,8 +92,8 @@ export interface LogStore {
    * `snapshotIndex` and `snapshotTerm` identify the last entry that the node's newest snapshot includes. If the log
    * ends before that index, or has an entry of another term there, the log is older than the snapshot, and is dropped.
    *
-   * @param check is called with the entries that were found on disk, before the recovery changes any file. If it
-   *   rejects, so does the recovery.
+   * @param check is called with the entries that were found on disk, before the recovery changes any file. It may
+   *   call `readEntries`. If it rejects, so does the recovery.
    */
   recover(
     snapshotIndex: Index,
@@ -106,8 +106,8 @@ export interface LogStore {
    */
   append(batch: LogBatch): Promise<void>
   /**
-   * Reads the entries with the indexes `from` through `through`. They must be committed, and their `append` must have
-   * resolved. The result may have only the first few of them, and is empty if the entry `from` has been deleted. Calls
+   * Reads the entries with the indexes `from` through `through`. They must have been recovered, or their `append` must
+   * have resolved. The result may have only the first few of them, and is empty if the entry `from` has been deleted. Calls
    * may overlap.
    *
    * Rejects with `CORRUPTED` or `STORAGE_FAILED`, but the store stays usable. Absent in stores that keep no entries.

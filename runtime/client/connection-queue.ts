@@ -26,6 +26,7 @@
  */
 import { Backoff } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { sizeOfQueue } from '../../engine/helpers/queue-sizes.ts'
 import { succeeds } from '../../engine/helpers/succeeds.ts'
 import type { Deadline, Entropy, Timer } from '../../engine/ports.ts'
 import type { NodeHello } from '../protocol/messages.ts'
@@ -40,11 +41,6 @@ const REDIAL_MS = 200
 /** Longest pause between two attempts of a lazy client that has not connected yet, while no call waits. */
 const IDLE_REDIAL_MS = 5000
 const MAX_WAITING = 262_144
-/**
- * The limit on the total size of the arguments of calls that wait for a hello. It is about the limit of a connection to
- * a node with the default config.
- */
-const MAX_HELD_BYTES = 128 * 1024 * 1024
 
 type Mode =
   | { readonly kind: 'ordinary' | 'standby' | 'lazy' }
@@ -87,7 +83,7 @@ export class ConnectionQueue {
     this.#waiting = new WaitingCalls({
       clock: parts.clock,
       maxCalls: MAX_WAITING,
-      maxBytes: MAX_HELD_BYTES,
+      maxBytes: sizeOfQueue('heldCalls'),
       overloaded,
       tooLate: () => this.#timeoutError(),
     })

@@ -5,6 +5,7 @@ import { type ResolvedConfig, filesIn } from '../config/index.ts'
 import { modeWarning } from '../storage/file/directory.ts'
 import { type StorageHost, openFileStorage } from '../storage/file/storage.ts'
 import type { SystemPorts } from '../system/system-ports.ts'
+import { logBytesAtStart } from './memory-limits.ts'
 import type { NodeStorage } from './node-storage.ts'
 
 export { PLUGIN_LOCK } from '../storage/file/layout.ts'
@@ -31,7 +32,7 @@ export async function filesOf(
     mayBlock,
     // A member must send its heartbeats while its disk is slow. Without `cluster`, a node has no peers as long as it runs.
     writesDirectly: ownsEventLoop === true && config.cluster === undefined,
-    dropsCoveredData: config.cluster === undefined,
+    mostLoadedBytes: logBytesAtStart(),
   })
   return {
     warning: host === undefined ? await modeWarning(opened.dir) : undefined,

@@ -13,7 +13,8 @@ import { ConcordError } from '../../core/errors.ts'
 import { commandsIn } from '../../core/machine/commands/decode.ts'
 import { type Machine, decodeCommands, pluginSpace, restoreIn } from '../../core/machine/index.ts'
 import { isPlan } from '../../core/machine/restore/restore-plan.ts'
-import type { Recovery } from '../../engine/node/recovery.ts'
+import type { Recovery, RecoveryPorts } from '../../engine/node/recovery.ts'
+import { visitCommands } from '../../engine/node/unloaded-entries.ts'
 import { type ResolvedConfig, postgresIn } from '../config/index.ts'
 import type { NodeParts } from './embedded-node.ts'
 
@@ -68,21 +69,22 @@ const omittedTokenPlugin = ({ tokenPlugin, plugins }: ResolvedConfig): string | 
 const hasKeys = (machine: Machine, plugin: string): boolean => (pluginSpace(machine, plugin)?.count ?? 0) > 0
 
 /**
- * Finds out whether the log after the snapshot stores tokens that the snapshot lacks. Yields after each entry. Only a
- * member whose config omits the plugin needs to know, so any other node gets false.
+ * Finds out whether the log after the snapshot stores tokens that the snapshot lacks. Only a member whose config
+ * omits the plugin needs to know, so any other node gets false.
  */
-export function* replaysTokens(
+export async function replaysTokens(
   config: ResolvedConfig,
   { machine, snapshot, entries }: Recovery,
-): Generator<void, boolean> {
+  ports: Pick<RecoveryPorts, 'log' | 'clock'>,
+): Promise<boolean> {
   const plugin = omittedTokenPlugin(config)
   if (plugin === undefined || config.cluster === undefined || hasKeys(machine, plugin)) return false
   const spaceId = machine.spaceIds.get(plugin)
-  for (const { index, kind, data } of entries) {
-    if (index > snapshot.index && kind === 'commands' && fillsSpace(data, plugin, spaceId)) return true
-    yield
-  }
-  return false
+  let hasTokens = false
+  await visitCommands(entries, snapshot.index, ports, ({ data }) => {
+    hasTokens ||= fillsSpace(data, plugin, spaceId)
+  })
+  return hasTokens
 }
 
 /**

@@ -195,6 +195,11 @@ export class Rounds {
     const { headIndex, clusterTime } = round
     this.#needsSnapshot = false
     if (node.machine.isFreed) throw lostSnapshotError(node.machine)
+    // The start has left the rest of a long log to the rounds, and waits until that is applied.
+    if (!node.applier.replay.isOver && headIndex < node.applier.replay.lastIndex) {
+      const text = `the database has lost the entries after ${headIndex} while this process read its log. Open the store again`
+      throw new ConcordError('DIVERGED', text, { details: { index: headIndex } })
+    }
     this.#reads.backoff.reset()
     if (kind === 'append') this.#appends.backoff.reset()
     // Rows that are held back do not count as missing. Otherwise `#isBehind` would block the resend that frees them.

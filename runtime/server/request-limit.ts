@@ -11,6 +11,7 @@
  * reaches 16,384. When there is room again, the clients that are not busy are woken first, and each group is woken in
  * the order in which it began to wait.
  */
+import { sizeOfQueue } from '../../engine/helpers/queue-sizes.ts'
 
 /** A client with this many requests in flight is busy. Busy clients leave half of the limit to the others. */
 const BUSY_REQUESTS = 256
@@ -22,6 +23,8 @@ export class RequestLimit {
   #inFlight = 0
   /** The memory of the requests that wait in the queues that share this limit. The queues keep this sum up to date. */
   waitingBytes = 0
+  /** Once `waitingBytes` reaches this, each client may have only a few waiting requests. */
+  readonly maxWaitingBytes = sizeOfQueue('requests')
 
   constructor(max: number) {
     this.#max = max

@@ -27,8 +27,6 @@ export const OWN_WAITING_BYTES = 64 * 1024
  * requests that open its watches.
  */
 const MAX_WAITING_BYTES = 24 * 1024 * 1024
-/** Once the waiting requests of all clients take this much memory, each client is held to `OWN_WAITING_BYTES`. */
-const SHARED_WAITING_BYTES = 32 * 1024 * 1024
 /** The assumed memory of a waiting request, in addition to its size on the wire. */
 const REQUEST_BYTES = 256
 
@@ -100,7 +98,7 @@ export class RequestQueue<Request extends Sized> {
   hasRoomToWait(arrivedBytes: number): boolean {
     const bytes = this.waitingBytes + arrivedBytes
     if (bytes < OWN_WAITING_BYTES) return true
-    return bytes < MAX_WAITING_BYTES && this.limit.waitingBytes + arrivedBytes < SHARED_WAITING_BYTES
+    return bytes < MAX_WAITING_BYTES && this.limit.waitingBytes + arrivedBytes < this.limit.maxWaitingBytes
   }
 
   began({ bytes, countsIn }: Running): void {

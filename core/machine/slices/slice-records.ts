@@ -136,9 +136,14 @@ export class RecordedHistory implements SliceHistory {
       if (hasAppliedAll || index === succeededBeforeAt) this.#appliedThrough = index
       if (lastTimes.get(term)! - clusterTime > APPLIED_AFTER_MS || (term !== lastTerm && !hasFailedInLog))
         this.#followedThrough = index
-      for (const record of recordsIn(entry)) this.#add(record)
+      if (entry.data.length > 0) this.readRecords(entry)
       yield
     }
+  }
+
+  /** Collects the records in one entry with commands. Call this for the entries that `read` gets without their data. */
+  readRecords(entry: Entry): void {
+    for (const record of recordsIn(entry)) this.#add(record)
   }
 
   /**

@@ -308,7 +308,8 @@ export interface ReadStateOptions {
   readonly leaveOut?: readonly string[] | undefined
   /**
    * Limits the memory for old values, which Concord has to keep when keys change while you read the snapshot.
-   * Beyond this many bytes, the iteration throws `SNAPSHOT_TOO_OLD`. Default 256 MiB.
+   * Beyond this many bytes, the iteration throws `SNAPSHOT_TOO_OLD`. Default 256 MiB, or an eighth of the process's
+   * memory if that is less.
    */
   readonly limitBytes?: number | undefined
   /** Ends the reading with `AbortError`. */

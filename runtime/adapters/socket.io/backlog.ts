@@ -18,6 +18,7 @@
  */
 import type { Store } from '../../../engine/api/store.ts'
 import { withDeadline } from '../../../core/base/time.ts'
+import { sizeOfQueue } from '../../../engine/helpers/queue-sizes.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { decode, encodedBytes } from './encoding.ts'
 import type { NumberedMessage } from './outbox.ts'
@@ -54,7 +55,7 @@ export interface Item {
   readonly addedMs: number
 }
 
-const MAX_BYTES = 64 * 1024 * 1024
+const MAX_BYTES = sizeOfQueue('published')
 /** The estimated memory of an item without its message, and of the index entry for each of its rooms. */
 const ITEM_BYTES = 400
 const ROOM_BYTES = 100

@@ -20,6 +20,7 @@ import type { Store } from '../../../engine/api/store.ts'
 import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import { isThenable } from '../../../core/base/guards.ts'
 import { ConcordError } from '../../../core/errors.ts'
+import { sizeOfQueue } from '../../../engine/helpers/queue-sizes.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import type { StoreSource } from '../arguments.ts'
 import { encode, encodedBytes } from './encoding.ts'
@@ -39,7 +40,7 @@ export type Report = (what: string, cause: unknown) => void
 
 /** Limits on the writes that wait for the store to open. Once it is open, its own limits apply. */
 const MAX_WAITING = 10_000
-const MAX_WAITING_BYTES = 64 * 1024 * 1024
+const MAX_WAITING_BYTES = sizeOfQueue('published')
 /**
  * Limit on the total size of the messages that are being published in parts. `db.publish` accepts 64 MiB in progress,
  * so this leaves room for small messages.

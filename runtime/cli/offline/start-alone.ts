@@ -85,12 +85,15 @@ export async function startAlone(cli: Cli, plugin: string, isDryRun: boolean): P
  * @param cleanUp runs when the node has closed, or has failed to open.
  */
 async function run(config: ResolvedConfig, plugin: string, cleanUp: () => Promise<void>): Promise<Started> {
-  const node = await openResolved({ ...config, log: { ...config.log, level: 'error' } }).catch(
-    async (error: unknown) => {
-      await cleanUp()
-      throw error
-    },
-  )
+  // The store may be one of `concord start`. With a lower quota, its backups would not fit, and plugins would drop data.
+  const node = await openResolved({
+    ...config,
+    ownsProcess: true,
+    log: { ...config.log, level: 'error' },
+  }).catch(async (error: unknown) => {
+    await cleanUp()
+    throw error
+  })
   // A node does not keep its process alive, so this timer does until the node is closed.
   const alive = setInterval(() => undefined, READY_MS)
   const close = async (): Promise<void> => {

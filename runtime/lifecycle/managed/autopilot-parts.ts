@@ -25,6 +25,7 @@ import type { CallRules } from '../../../engine/calls/call-options.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { NO_LASTING_DESTINATION } from '../../config/validate/backup-checks.ts'
 import { invalid } from '../../config/validate/problems.ts'
+import { buffersOf } from '../memory-limits.ts'
 import { leaveMsOf } from './departure.ts'
 import { EndWatch, type EndWatchParts } from './end-watch.ts'
 import { FirstStateLog } from './first-state-log.ts'
@@ -138,7 +139,8 @@ export function autopilotPartsOf(node: OpeningNode): AutopilotParts {
       return endWatch
     },
     firstStateLogOf: (inner, refusal) =>
-      firstState && new FirstStateLog(firstState, awaitedRevision, inner, config.limits.queueBytes, refusal),
+      firstState &&
+      new FirstStateLog(firstState, awaitedRevision, inner, buffersOf(config).queueBytes, refusal),
     stop() {
       firstState?.stop()
       stopping.abort()

@@ -8,7 +8,7 @@ import type { NodeId } from '../../../core/raft/index.ts'
 import type { Telemetry } from '../../../core/telemetry.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import type { StartAct } from '../accept-loss.ts'
-import { memoryLimits, memoryOfProcess } from '../memory-limits.ts'
+import { buffersOf, memoryLimits, memoryOfProcess } from '../memory-limits.ts'
 import type { AutopilotParts } from '../managed/autopilot-parts.ts'
 import type { Peers } from '../node-peers.ts'
 import type { NodeRun } from '../node-run.ts'
@@ -45,10 +45,11 @@ export interface OpenedLog {
 }
 
 export function nodeLimits({ config, peers }: LogParts): NodeLimits {
+  const { queueBytes, logBytes } = buffersOf(config)
   return {
     entryBytes: config.limits.entryBytes,
-    queueBytes: config.limits.queueBytes,
-    snapshotLogBytes: config.snapshot.logBytes,
+    queueBytes,
+    snapshotLogBytes: logBytes,
     mayExtendLog: !config.sources.has('snapshot.logBytes'),
     memory: memoryLimits(config, memoryOfProcess()),
     records: config.records,

@@ -19,6 +19,7 @@ import type { Kv } from '../../../engine/calls/kv.ts'
 import { restartingError, stoppedError } from '../../../engine/node/state-errors.ts'
 import { MethodRunner, methodsOfPlugins } from '../../../engine/plugin-host/client-methods.ts'
 import { WaitingCalls } from '../../waiting-calls/waiting-calls.ts'
+import { buffersOf } from '../memory-limits.ts'
 import type { Restarter } from './restarter.ts'
 
 const MAX_WAITING = 65_536
@@ -36,7 +37,7 @@ export class RestartingHandleState {
   #nodeStores = new WeakMap<object, Kv>()
 
   constructor(restarter: Restarter) {
-    const { definitions, shutdownMs, limits } = restarter.config
+    const { definitions, shutdownMs } = restarter.config
     const { clock, entropy } = restarter.system
     this.restarter = restarter
     this.methods = new MethodRunner(methodsOfPlugins(Object.values(definitions)), {
@@ -48,7 +49,7 @@ export class RestartingHandleState {
     this.waiting = new WaitingCalls({
       clock,
       maxCalls: MAX_WAITING,
-      maxBytes: limits.queueBytes,
+      maxBytes: buffersOf(restarter.config).queueBytes,
       overloaded: (calls, bytes) => {
         const text = `the node is starting again, and ${calls} calls with ${bytes} bytes wait for it (limits.queueBytes)`
         return new ConcordError('OVERLOADED', text)

@@ -107,10 +107,10 @@ export interface FileStorageOptions {
   /** Small writes may block the event loop while the disk is fast: see `DirectWrites`. Default false. */
   readonly writesDirectly?: boolean | undefined
   /**
-   * Makes recovery drop the data of log entries that the snapshot covers. Meant for a node without followers, which
-   * would never send them. Default false.
+   * Bounds the memory of a recovery. The entries that the snapshot covers stay unloaded (`Entry.unloadedBytes`), and so
+   * do all others if they have more data than this. By default, all entries are loaded.
    */
-  readonly dropsCoveredData?: boolean | undefined
+  readonly mostLoadedBytes?: number | undefined
 }
 
 export interface FileStorage {
@@ -281,7 +281,7 @@ class OpenStorage implements FileStorage {
       owner,
       runId: this.runId,
       hasLog,
-      dropsCoveredData: options.dropsCoveredData,
+      mostLoadedBytes: options.mostLoadedBytes,
       closedBy: run?.closed === true ? run.id : null,
       unreadableSnapshots: () => this.snapshots.unreadable,
       recovered: () => this.#beginRun(fsync),

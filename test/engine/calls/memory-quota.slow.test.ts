@@ -272,7 +272,9 @@ test('the quota of a removed member no longer counts', async (t) => {
 })
 
 test('the default quotas follow the container and the heap', () => {
-  const config = { limits: {}, storage: { dir: 'data' } } as Parameters<typeof memoryLimits>[0]
+  const config = { limits: {}, storage: { dir: 'data' }, ownsProcess: true } as Parameters<
+    typeof memoryLimits
+  >[0]
   const inMiB = (given: typeof config, available: number, heap: number): number[] =>
     Object.values(memoryLimits(given, { availableBytes: available * MiB, heapBytes: heap * MiB })).map(
       (bytes: number) => Math.round(bytes / MiB),
@@ -280,8 +282,11 @@ test('the default quotas follow the container and the heap', () => {
   assert.deepEqual(inMiB(config, 2200, 1000), [1600, 768, 1600])
   assert.deepEqual(inMiB(config, 128, 16), [32, 4, 32], 'a tiny process still takes data')
   assert.deepEqual(inMiB({ ...config, storage: 'memory' }, 2450, 1000), [1000, 768, 1000])
+  assert.deepEqual(inMiB({ ...config, ownsProcess: false }, 2200, 1000), [720, 768, 1600])
   const configured = { ...config, limits: { ...config.limits, memoryBytes: 100 * MiB } }
   assert.deepEqual(inMiB(configured, 2200, 1000), [100, 768, 1600])
-  assert.equal(oldSpaceMiB('--max-old-space-size=512 --inspect --max_old_space_size=48'), 48)
-  assert.equal(oldSpaceMiB('--max-old-space-size-percentage=50'), undefined)
+  assert.equal(oldSpaceMiB('--max-old-space-size=512 --inspect --max_old_space_size=48', MiB), 48)
+  assert.equal(oldSpaceMiB('--max-old-space-size-percentage=12.5 --max-old-space-size=48', 800 * MiB), 100)
+  assert.equal(oldSpaceMiB('--max_old_space_size_percentage "50"', 800 * MiB), 400)
+  assert.equal(oldSpaceMiB('--inspect', MiB), undefined)
 })

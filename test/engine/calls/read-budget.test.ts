@@ -119,7 +119,9 @@ for (const seed of seeds(3, 3)) {
 
 test('reads and a change log in memory share the room that the data leaves', () => {
   let usedMiB = 0
-  const config = { limits: {}, storage: { dir: 'data' } } as ConstructorParameters<typeof ReadRoom>[0]
+  const config = { limits: {}, storage: { dir: 'data' }, ownsProcess: true } as ConstructorParameters<
+    typeof ReadRoom
+  >[0]
   const room = new ReadRoom(
     config,
     { availableBytes: 1200 * MiB, heapBytes: 1024 * MiB },

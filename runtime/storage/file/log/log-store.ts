@@ -74,8 +74,8 @@ export interface LogOptions {
   readonly runId: string
   /** An earlier start has created the log, so a missing log means that the directory is damaged. */
   readonly hasLog: boolean
-  /** Makes recovery drop the data of the entries that the snapshot covers. See `Expected.dropsCoveredData`. */
-  readonly dropsCoveredData?: boolean | undefined
+  /** See `FileStorageOptions.mostLoadedBytes`. */
+  readonly mostLoadedBytes?: number | undefined
   /** The `runId` of the previous start, if that start closed the log cleanly. Otherwise null. */
   readonly closedBy: string | null
   /** Returns the snapshots that exist but cannot be read. If the log lacks their entries, the error names them. */
@@ -136,14 +136,15 @@ export class FileLog implements LogStore {
   ): Promise<RecoveredLog> {
     assert(this.#current === undefined, 'a log is recovered once, before any other call')
     return this.#guarded('recover', async () => {
-      const { disk, owner, hasLog, closedBy, dropsCoveredData, unreadableSnapshots } = this.#options
-      const expected = { ...owner(), snapshotIndex, hasLog, closedBy, dropsCoveredData }
+      const { disk, owner, hasLog, closedBy, mostLoadedBytes, unreadableSnapshots } = this.#options
+      const dropsCoveredData = mostLoadedBytes !== undefined
+      const expected = { ...owner(), snapshotIndex, hasLog, closedBy, dropsCoveredData, mostLoadedBytes }
       const log = await readLogForRecovery(disk, this.#dir, expected, unreadableSnapshots())
       const { image } = log
+      this.#positions = log.positions
       if (!isBehind(image, snapshotIndex, snapshotTerm)) await check?.(image.entries)
       this.#hardState = image.hardState
       this.#nextIndex = image.next
-      this.#positions = log.positions
       const cut = await this.#resume(log)
       if (log.isMarked) this.#marks.noteLastRecord('mark')
       await this.#remove(log.leftovers.map(({ path }) => path))

@@ -210,6 +210,11 @@ export function isKnownRecord({ kind, version }: RecordHeader): boolean {
 
 /** Receives the contents of complete batches, in order. */
 export interface BatchSink {
+  /**
+   * Returns what `entry` gets for an entry that was just read. The entry's data lies in a buffer that is about to be
+   * overwritten, so this must copy the data if it is needed later.
+   */
+  detach?(entry: Entry): Entry
   truncate(from: Index): void
   entry(entry: Entry, span: RecordSpan): void
   setHardState(state: HardState): void
@@ -245,8 +250,6 @@ export class BatchReader {
   chain = 0
   /** The last complete batch, if it was a mark. */
   mark: Mark | undefined
-  /** The highest index of the entries that were read, also in an incomplete batch. */
-  maxIndex = 0
 
   constructor(salt: number, start: number, sink: BatchSink) {
     this.#salt = salt
@@ -281,8 +284,7 @@ export class BatchReader {
       return true
     }
     const span = { start: position, end: position + recordBytes(header.payloadBytes) }
-    const record = readPayload(header.kind, reader, span)
-    if (record.kind === 'entry') this.maxIndex = Math.max(this.maxIndex, record.entry.index)
+    const record = readPayload(header.kind, reader, span, this.#sink)
     this.#pending.push(record)
     reader.finish()
     this.#chain = nextChain(this.#chain, buffer.readUInt32LE(at))
@@ -308,10 +310,12 @@ export class BatchReader {
   }
 }
 
-function readPayload(kind: number, reader: Reader, span: RecordSpan): Pending {
+function readPayload(kind: number, reader: Reader, span: RecordSpan, sink: BatchSink): Pending {
   switch (kind) {
-    case RECORD.entry:
-      return { kind: 'entry', entry: readEntry(reader), span }
+    case RECORD.entry: {
+      const entry = readEntry(reader)
+      return { kind: 'entry', entry: sink.detach?.(entry) ?? entry, span }
+    }
     case RECORD.truncate:
       return { kind: 'truncate', from: reader.varint() }
     case RECORD.hardState:

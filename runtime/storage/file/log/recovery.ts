@@ -106,11 +106,10 @@ export interface Expected {
   readonly incarnation: string
   /** The index of the last entry that the snapshot covers, or 0 without a snapshot. */
   readonly snapshotIndex: Index
-  /**
-   * Saves memory by not keeping the data of entries that the snapshot covers. Those entries are still read and checked,
-   * but their buffer is then reused. So in the result, only the length of their data is valid.
-   */
+  /** Leaves the entries that the snapshot covers unloaded (`Entry.unloadedBytes`). They are still read and checked. */
   readonly dropsCoveredData?: boolean | undefined
+  /** If the other entries have more data than this, they stay unloaded too. Default: no limit. */
+  readonly mostLoadedBytes?: number | undefined
   /** A log was created in this directory before. */
   readonly hasLog: boolean
   /**
@@ -153,7 +152,7 @@ export async function readLog(disk: Disk, dir: string, expected: Expected): Prom
   const all = await listSegments(disk, dir)
   for (const segment of all) checkOwner(segment, expected)
   const { live, leftovers } = liveSegments(all, expected.snapshotIndex)
-  const keptFrom = expected.dropsCoveredData === true ? expected.snapshotIndex + 1 : 0
+  const loader = new EntryLoader(expected)
   const image = new LogImage(live[0]?.header.firstIndex ?? 1)
   const positions = new EntryPositions()
   const segments: { file: SegmentFile; maxIndex: Index; bytes: number }[] = []
@@ -166,7 +165,7 @@ export async function readLog(disk: Disk, dir: string, expected: Expected): Prom
     try {
       if (i > 0) checkStart(segment, image.next)
       image.maxIndex = segment.header.firstIndex - 1
-      const scan = await scanSegment(file, segment, sinkFor(segment, image, positions), keptFrom)
+      const scan = await scanSegment(file, segment, sinkFor(segment, image, positions, loader))
       segments.push({ file: segment, maxIndex: image.maxIndex, bytes: scan.end })
       last = { end: scan.end, chain: scan.chain, durable: scan.durable }
       const following = live[i + 1]
@@ -187,11 +186,44 @@ export async function readLog(disk: Disk, dir: string, expected: Expected): Prom
     throw corrupted({ file: dir, offset: 0, problem: 'the log is missing' })
   }
   checkGap(image, live[0], expected.snapshotIndex)
+  if (loader.isOverLimit) image.entries = image.entries.map(unloaded)
   return { image, positions, segments, leftovers, last, usedTo, cleanStop, isMarked }
 }
 
+const NO_DATA = new Uint8Array(0)
+
+const unloaded = (entry: Entry): Entry =>
+  entry.data.length === 0 ? entry : { ...entry, data: NO_DATA, unloadedBytes: entry.data.length }
+
+/** Copies the data of entries out of the buffer that they were read into, as far as `Expected` asks for it. */
+class EntryLoader {
+  readonly #firstIndex: Index
+  #leftBytes: number
+
+  constructor({ dropsCoveredData, snapshotIndex, mostLoadedBytes = Infinity }: Expected) {
+    this.#firstIndex = dropsCoveredData === true ? snapshotIndex + 1 : 0
+    this.#leftBytes = mostLoadedBytes
+  }
+
+  get isOverLimit(): boolean {
+    return this.#leftBytes < 0
+  }
+
+  detach(entry: Entry): Entry {
+    if (entry.index < this.#firstIndex) return unloaded(entry)
+    this.#leftBytes -= entry.data.length
+    return this.isOverLimit ? unloaded(entry) : { ...entry, data: Buffer.from(entry.data) }
+  }
+}
+
 /** Returns a receiver for a segment's batches, which updates both the log in memory and the entries' offsets. */
-const sinkFor = (segment: SegmentFile, image: LogImage, positions: EntryPositions): BatchSink => ({
+const sinkFor = (
+  segment: SegmentFile,
+  image: LogImage,
+  positions: EntryPositions,
+  loader: EntryLoader,
+): BatchSink => ({
+  detach: (entry) => loader.detach(entry),
   truncate: (from) => {
     image.truncate(from)
     positions.truncate(from)

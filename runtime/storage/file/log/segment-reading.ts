@@ -79,22 +79,16 @@ export interface Tail {
   readonly lastIndex: Index | undefined
 }
 
-/**
- * Holds one part of a file in memory, and moves forward through the file.
- *
- * Decoded entries point into the buffer instead of copying their data, so reusing the buffer overwrites that data.
- * `isKept` tells whether the caller needs the data of any entry read so far. If so, `load` allocates a new buffer.
- */
+/** Holds one part of a file in memory, and moves forward through the file. Each move overwrites that memory. */
 class Window {
   readonly #file: DiskFile
   readonly #end: number
-  readonly #isKept: () => boolean
+  #memory = Buffer.allocUnsafeSlow(READ_BYTES)
   buffer: Buffer = Buffer.alloc(0)
   start = 0
 
-  constructor(file: DiskFile, end: number, isKept: () => boolean) {
+  constructor(file: DiskFile, end: number) {
     this.#file = file
-    this.#isKept = isKept
     this.#end = end
   }
 
@@ -105,10 +99,9 @@ class Window {
   /** Moves the window to `position`. Reads `bytes` or `READ_BYTES`, whichever is more, unless the file ends first. */
   async load(position: number, bytes: number): Promise<void> {
     const wanted = Math.min(Math.max(bytes, READ_BYTES), this.#end - position)
-    const mayReuse = this.buffer.length === wanted && !this.#isKept()
-    const buffer = mayReuse ? this.buffer : Buffer.allocUnsafeSlow(wanted)
-    const read = await this.#file.read(buffer, position)
-    this.buffer = read === wanted ? buffer : buffer.subarray(0, read)
+    if (this.#memory.length < wanted) this.#memory = Buffer.allocUnsafeSlow(wanted)
+    const read = await this.#file.read(this.#memory.subarray(0, wanted), position)
+    this.buffer = this.#memory.subarray(0, read)
     this.start = position
   }
 }
@@ -117,19 +110,15 @@ class Window {
  * Passes the contents of the segment's complete batches to `sink`, and stops at the first invalid record. An invalid
  * record is not an error here, because a crash can leave one. But this rejects for damage that no crash can cause, such
  * as a record that has correct checksums and cannot be decoded.
- *
- * @param keptFrom the index of the first entry whose data `sink` keeps. Earlier entries are passed too, but their data
- * lies in a buffer that the next read may overwrite.
  */
 export async function scanSegment(
   file: DiskFile,
   { path, header }: SegmentFile,
   sink: BatchSink,
-  keptFrom: Index = 0,
 ): Promise<SegmentScan> {
   const { salt, capacity } = header
   const reader = new BatchReader(salt, SEGMENT_HEADER_BYTES, sink)
-  const window = new Window(file, capacity, () => reader.maxIndex >= keptFrom)
+  const window = new Window(file, capacity)
   const stop = (stopAt: number, problem: string): SegmentScan => {
     const { end, chain, durable, mark } = reader
     return { end, chain, durable, mark, stopAt, problem }

@@ -1,0 +1,51 @@
+// A node stays inside a container of 256 MiB, while it runs and when it starts after a crash.
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import type { Config } from '../../../runtime/index.ts'
+import { runInContainer } from '../../support/container.ts'
+import { temporary } from '../../support/node.ts'
+
+const LIMIT_MIB = 256
+
+test('a node with the usual plugins fills up, is killed, and starts again within 256 MiB', async (t) => {
+  const dir = await temporary(t)
+  const config: Config = {
+    storage: { dir: join(dir, 'data'), fsync: 'never' },
+    plugins: {
+      http: { port: 0 },
+      'event-stream': true,
+      query: true,
+      coordination: true,
+      cache: true,
+      backup: { dir: join(dir, 'backups') },
+    },
+  }
+  const work = `
+    void (async () => { for await (const _ of db.watch({ prefix: 'files/' })); })().catch(() => {})
+    await overwrite(24, 24, 1_000_000)
+    const small = (batch) => Array.from({ length: 500 }, (_, at) => ({ key: batch + '/' + at, value: 'v'.repeat(200) }))
+    for (let batch = 0; (await db.putMany(small(batch)).catch(unless('MEMORY_FULL'))) !== true; batch++);
+    await overwrite(300, 24, 1_000_000)`
+  const before = await runInContainer(LIMIT_MIB, config, work)
+  const after = await runInContainer(LIMIT_MIB, config)
+  t.diagnostic(`ran within ${before.peakMiB} MiB, and started within ${after.peakMiB} MiB`)
+  assert.equal(before.quotaMiB, 32)
+  assert.ok(before.peakMiB <= LIMIT_MIB, `ran within ${before.peakMiB} MiB`)
+  assert.ok(after.peakMiB <= LIMIT_MIB, `started within ${after.peakMiB} MiB`)
+  assert.equal(after.keys, before.keys)
+})
+
+test('a store starts with a log that is larger than its container, and with more data than its quota', async (t) => {
+  const config: Config = {
+    storage: { dir: await temporary(t), fsync: 'never' },
+    snapshot: { logBytes: 2 ** 30 },
+    plugins: { coordination: true },
+  }
+  const before = await runInContainer(4096, config, 'await overwrite(300, 40, 1_000_000)')
+  const after = await runInContainer(LIMIT_MIB, config)
+  t.diagnostic(`started within ${after.peakMiB} MiB`)
+  assert.ok(after.peakMiB <= LIMIT_MIB, `started within ${after.peakMiB} MiB`)
+  assert.deepEqual([after.keys, after.revision], [40, before.revision])
+  assert.match(after.unsafe.join(), /set limits.memoryBytes to more than 400\d{5}/)
+})
