@@ -1,4 +1,5 @@
 /** Removes from errors and from the status what they would reveal about keys that the caller may not read. */
+import { PrefixSet } from '../helpers/prefix-set.ts'
 import { ConcordError, type ErrorCode } from '../../core/errors.ts'
 import type { CallRequest } from '../../core/api/hook-events.ts'
 import { type Keyspace, countKeys } from '../../core/machine/index.ts'
@@ -30,10 +31,7 @@ export function withCursor(error: unknown, cursor: Key | undefined): unknown {
 
 /** The status for a caller that may read only the keys with these prefixes. */
 export function restrictedStatus(status: Status, users: Keyspace, prefixes: readonly string[]): Status {
-  const distinct = [...new Set(prefixes)]
-  const outermost = distinct.filter(
-    (prefix) => !distinct.some((otherPrefix) => otherPrefix !== prefix && prefix.startsWith(otherPrefix)),
-  )
+  const { outermost } = new PrefixSet(prefixes)
   const keys = outermost.reduce((sum, prefix) => sum + countKeys(users, prefix), 0)
   return { ...withoutHash(status), keys }
 }

@@ -7,6 +7,7 @@
  * For example, a token with the role `viewer` and the grant `write:app/` may read every key, and may write `app/x` but
  * not `logs/x`. `write:app/` is the text form of a grant, which the command line uses.
  */
+import { PrefixSet } from '../../engine/helpers/prefix-set.ts'
 import { ConcordError, type Access, type Permission, abridge, quote } from '../../engine/plugin.ts'
 
 /** Gives permissions on every key that starts with a prefix, such as `{ prefix: 'app/', permissions: ['read'] }`. */
@@ -90,22 +91,32 @@ function isAllowedBy(grant: Grant, permission: Permission, key?: string, prefix?
   return permission === 'read' || grant.prefix === ''
 }
 
-/**
- * Returns the prefixes that the token may read and that begin with `prefix`. For 'app/', these may be 'app/a/' and
- * 'app/b/'. A wider grant, such as one on '', is not included.
- */
-export const readablePrefixes = (rulings: readonly Ruling[], prefix: string): readonly string[] =>
-  rulings
-    .filter(({ grant }) => grant.permissions.includes('read') && grant.prefix.startsWith(prefix))
-    .map(({ grant }) => grant.prefix)
+/** What the grants of a token allow, in a form whose cost for each key hardly grows with the number of grants. */
+export class Rights {
+  readonly #rulings: readonly Ruling[]
+  readonly #prefixes = new Map<Permission, PrefixSet>()
 
-/**
- * Returns a filter for a scan of `prefix` by a token that may not read that whole prefix. The filter accepts the keys
- * that the token may read. Returns undefined if the token may read no part of the prefix.
- */
-export function readable(rulings: readonly Ruling[], prefix: string): ((key: string) => boolean) | undefined {
-  const within = readablePrefixes(rulings, prefix)
-  return within.length === 0 ? undefined : (key) => within.some((start) => key.startsWith(start))
+  constructor(rulings: readonly Ruling[]) {
+    this.#rulings = rulings
+  }
+
+  /** The prefixes on which the token has this permission. */
+  prefixesFor(permission: Permission): PrefixSet {
+    let prefixes = this.#prefixes.get(permission)
+    if (prefixes === undefined) {
+      const granting = this.#rulings.filter(({ grant }) => grant.permissions.includes(permission))
+      prefixes = new PrefixSet(granting.map(({ grant }) => grant.prefix))
+      this.#prefixes.set(permission, prefixes)
+    }
+    return prefixes
+  }
+
+  /** Whether `allowing` would find a grant. */
+  allows(access: Access): boolean {
+    const start = access.key ?? access.prefix
+    if (start === undefined) return allowing(this.#rulings, access) !== undefined
+    return this.prefixesFor(access.permission).covers(start)
+  }
 }
 
 /**
