@@ -66,9 +66,9 @@ async function allTokens(space: PluginSpace, options?: ReadOptions): Promise<Lis
 }
 
 /** Lists the tokens from this node's own state. */
-export async function listTokens(space: PluginSpace): Promise<TokenInfo[]> {
+export async function listTokens(space: PluginSpace, nowMs: number): Promise<TokenInfo[]> {
   const tokens = await allTokens(space, { consistency: 'eventual' })
-  const used = await lastUses(space)
+  const used = await lastUses(space, nowMs)
   return tokens.map(({ id, record, ttl }) => infoOf(id, record, ttl, used.get(id) ?? null))
 }
 

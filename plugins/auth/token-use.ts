@@ -17,6 +17,8 @@ const WRITE_MS = 15_000
  * to be written, so the stored time is accurate to about a minute.
  */
 const NOTE_MS = 60_000 - WRITE_MS
+/** A use that lies further in the future was dated by a wrong clock. */
+const MAX_SKEW_MS = 60_000
 /** Maximum number of tokens whose last use is kept in memory. */
 const MAX_NOTED = 10_000
 /** Time after which a recorded use expires, in seconds. */
@@ -30,7 +32,7 @@ const MAX_NODES = 16
 export class TokenUse {
   readonly #ctx: Context
   readonly #retries: Retries
-  /** For each token's id, the time of the last use that was put into `#toWrite`. */
+  /** For each token's id, the monotonic time of the last use that was put into `#toWrite`. */
   readonly #notedAt = new Map<string, number>()
   /** The ids passed to `note` since the last periodic write. For these, `note` returns without reading the clock. */
   readonly #seen = new Set<string>()
@@ -47,11 +49,11 @@ export class TokenUse {
     if (this.#seen.has(id)) return
     if (this.#seen.size >= MAX_NOTED) this.#seen.clear()
     this.#seen.add(id)
-    const now = this.#ctx.clock.wallMs()
+    const now = this.#ctx.clock.monotonicMs()
     if (now - (this.#notedAt.get(id) ?? -Infinity) < NOTE_MS) return
     if (this.#notedAt.size >= MAX_NOTED) this.#notedAt.clear()
     this.#notedAt.set(id, now)
-    this.#toWrite.set(id, now)
+    this.#toWrite.set(id, this.#ctx.clock.wallMs())
   }
 
   /** Starts the periodic writes. */
@@ -80,15 +82,16 @@ export class TokenUse {
     if (token === undefined) return
     const ttl = Math.min(token.ttl ?? Infinity, KEPT_SECONDS)
     const key = `${USED}${id}/${node}`
-    const others = [...space.local.scan<number>({ prefix: `${USED}${id}/` })].filter((use) => use.key !== key)
-    // Keep the newest `MAX_NODES - 1` records of other nodes, and remove the rest. To keep the transaction small,
-    // remove at most `MAX_NODES + 1` at a time.
-    const oldest = others.sort((a, b) => b.value - a.value).slice(MAX_NODES - 1, 2 * MAX_NODES)
+    const others = usesOf(space, id).filter((useKey) => useKey !== key)
+    // Keep the `MAX_NODES - 1` records of other nodes that were written last, and remove the rest. To keep the
+    // transaction small, remove at most `MAX_NODES + 1` at a time.
+    others.sort((a, b) => space.local.revision(b) - space.local.revision(a))
+    const oldest = others.slice(MAX_NODES - 1, 2 * MAX_NODES)
     await space.txn({
       // Write nothing if the token has changed meanwhile. A revocation deletes the token's `used/` keys, so a key
       // written after it would be left behind.
       compare: [{ key: token.key, revision: token.revision }],
-      success: [put(key, atMs, ttl), ...oldest.map((use) => remove(use.key))],
+      success: [put(key, atMs, ttl), ...oldest.map((useKey) => remove(useKey))],
     })
   }
 }
@@ -97,12 +100,24 @@ export class TokenUse {
 export const usesOf = (space: PluginSpace, id: string): Key[] =>
   Array.from(space.local.scan({ prefix: `${USED}${id}/` }), ({ key }) => key)
 
-/** The last use of each token, by id, in milliseconds since 1970. */
-export async function lastUses(space: PluginSpace): Promise<ReadonlyMap<string, number>> {
+/**
+ * The last use of each token, by id, in milliseconds since 1970. A use that a wrong clock has dated in the future gives
+ * way to any use that was recorded after it. Until then it counts as now, so that the token does not look unused.
+ */
+export async function lastUses(space: PluginSpace, nowMs: number): Promise<ReadonlyMap<string, number>> {
+  const uses = await Array.fromAsync(space.scan<number>({ prefix: USED, consistency: 'eventual' }))
   const last = new Map<string, number>()
-  for await (const { key, value } of space.scan<number>({ prefix: USED, consistency: 'eventual' })) {
+  const misdated = new Set<string>()
+  uses.sort((a, b) => space.local.revision(a.key) - space.local.revision(b.key))
+  for (const { key, value } of uses) {
     const id = key.slice(USED.length).split('/')[0]!
-    last.set(id, Math.max(last.get(id) ?? 0, value))
+    if (value > nowMs + MAX_SKEW_MS) {
+      misdated.add(id)
+    } else {
+      misdated.delete(id)
+      last.set(id, Math.max(last.get(id) ?? 0, value))
+    }
   }
+  for (const id of misdated) last.set(id, nowMs)
   return last
 }

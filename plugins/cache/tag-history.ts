@@ -62,7 +62,8 @@ export function readTagHistory(slice: SliceView, name: string, tags: readonly st
   const lookups = tags.map((tag) => lookUp(slice, name, tag))
   const floor = lookups.filter((lookup) => !isEntry(lookup)).reduce(later, later(cacheFloor, everyTag))
   const invalidations = lookups.filter(isEntry).map(({ revision, wallMs, softSeconds }) => {
-    const isSoft = softSeconds > 0 && slice.nowMs < wallMs + softSeconds * 1000
+    // `abs`, because a wrong clock may have dated it in the future. Values must not be served as stale until then.
+    const isSoft = Math.abs(slice.nowMs - wallMs) < softSeconds * 1000
     return { revision, wallMs, isSoft }
   })
   return { floor: { ...floor, isSoft: false }, invalidations }

@@ -2,7 +2,14 @@
  * The runs that the record follows until they are done: those with retries, and those that were requested by hand. An attempt
  * stays in the record while it runs, so whichever process finds its run ended can queue the next one. Pure.
  */
-import { type Attempt, counted, type ScheduleRecord, type StoredRun, type Trimmed } from './record.ts'
+import {
+  type Attempt,
+  counted,
+  isMisdated,
+  type ScheduleRecord,
+  type StoredRun,
+  type Trimmed,
+} from './record.ts'
 
 /** The pause doubles up to this, unless the first one is longer. */
 const LONGEST_DOUBLED_MS = 300_000
@@ -44,7 +51,8 @@ export function withSettledAttempts(record: ScheduleRecord, settling: Settling):
     lost = lost.filter(({ id }) => id !== runId)
     const isOk = run?.outcome === 'ok' && record.lost.every(({ id }) => id !== runId)
     if (isOk || attempt.attempt > attempt.retries) {
-      if (attempt.isManual === true && attempt.plannedMs > (lastManual?.plannedMs ?? -Infinity))
+      const lastManualMs = lastManual?.plannedMs ?? -Infinity
+      if (attempt.isManual === true && (attempt.plannedMs > lastManualMs || isMisdated(lastManualMs, nowMs)))
         lastManual = run ?? lastManual
       return []
     }

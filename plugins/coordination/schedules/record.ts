@@ -314,3 +314,6 @@ export function infoOf(name: string, record: ScheduleRecord, hasRunKey: boolean)
     counts: { ...counts, failed: counts.failed - interrupted, interrupted, missed },
   }
 }
+
+/** Whether the time of a past event lies more than a minute in the future. A wrong clock has then dated it. */
+export const isMisdated = (timeMs: number, nowMs: number): boolean => timeMs > nowMs + 60_000

@@ -2,11 +2,16 @@
  * The part of a schedule's step (see step.ts) that copes with a missing or untrustworthy record. The record may have
  * been deleted, the store may have gone back to older data, or a process with a wrong clock may have written to it.
  */
-import { type Attempt, isNoted, joined, type ScheduleRecord, type Span, type Stored } from './record.ts'
+import {
+  type Attempt,
+  isMisdated,
+  isNoted,
+  joined,
+  type ScheduleRecord,
+  type Span,
+  type Stored,
+} from './record.ts'
 import type { Plan, ProcessState } from './step-input.ts'
-
-/** If the end of the last pause is dated more than this far in the future, a wrong clock has set the date. */
-const MAX_SKEW_MS = 60_000
 
 /**
  * Returns the record from which the step starts. Creates one if the store has none, and repairs one that was brought
@@ -38,7 +43,7 @@ export function startingRecord(plan: Plan, ownState: ProcessState, state: Stored
 /** Forgets the end of the last pause if a wrong clock has dated it. Otherwise all times until then would be skipped. */
 export function withoutWrongResume(record: ScheduleRecord, nowMs: number): ScheduleRecord {
   const { resumedMs = nowMs, ...rest } = record
-  return resumedMs > nowMs + MAX_SKEW_MS ? rest : record
+  return isMisdated(resumedMs, nowMs) ? rest : record
 }
 
 /**

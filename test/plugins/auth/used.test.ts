@@ -51,10 +51,10 @@ test('the recorded use of a token is deleted with the token', async () => {
   for (const id of ['brief', 'lasting', 'revoked', 'gone']) use.note(id)
   await t.settle(space.delete('token/revoked'))
   await t.advance(20_000)
-  assert.deepEqual([...(await t.settle(lastUses(space))).keys()], ['brief', 'lasting'])
+  assert.deepEqual([...(await t.settle(lastUses(space, Infinity))).keys()], ['brief', 'lasting'])
   assert.deepEqual(usesOf(space, 'brief'), ['used/brief/n1'])
   await t.advance(60_000)
-  assert.deepEqual([...(await t.settle(lastUses(space))).keys()], ['lasting'])
+  assert.deepEqual([...(await t.settle(lastUses(space, Infinity))).keys()], ['lasting'])
   await t.close()
 })
 
@@ -76,4 +76,32 @@ test('only the latest uses of a token are kept, however many names its nodes hav
   await t.advance(20_000)
   const latest = Array.from({ length: 15 }, (_, at) => `used/app/gone-${25 + at}`)
   assert.deepEqual(usesOf(space, 'app'), [...latest, 'used/app/n1'])
+})
+
+test('a use under a wrong date is not shown in the future, and later uses are recorded', async (context) => {
+  const YEAR_MS = 365 * 86_400_000
+  let skewMs = YEAR_MS
+  let ctx!: Context
+  let use!: TokenUse
+  const setup = (given: Context): void => {
+    ctx = given
+    const clock = { monotonicMs: () => ctx.clock.monotonicMs(), wallMs: () => ctx.clock.wallMs() + skewMs }
+    use = new TokenUse({ clock, space: ctx.space, node: ctx.node } as Context, new Retries(given))
+    given.onReady(() => use.begin())
+  }
+  const host = definePlugin({ name: 'host', version: '1.0.0', apiVersion: 1, setup })
+  const t = await testCluster({ nodes: 1, config: { use: [host], plugins: { host: true } as object } })
+  context.after(() => t.close())
+  const lastUse = async (nowMs: number) => (await t.settle(lastUses(ctx.space, nowMs))).get('app')
+  await t.settle(ctx.space.put('token/app', {}))
+  await t.settle(ctx.space.put('used/app/replaced', ctx.clock.wallMs() + YEAR_MS))
+  use.note('app')
+  await t.advance(60_000)
+  skewMs = 0
+  const correctedMs = ctx.clock.wallMs()
+  assert.equal(await lastUse(correctedMs), correctedMs)
+  use.note('app')
+  const usedMs = ctx.clock.wallMs()
+  await t.advance(120_000)
+  assert.equal(await lastUse(ctx.clock.wallMs()), usedMs)
 })
