@@ -11,8 +11,8 @@ export type Loaded = { readonly methods: ClientMethods; readonly log: Log }
 
 export class MethodLoader {
   readonly #logOf: (plugin: string) => Log | Promise<Log>
-  /** Each plugin's logger. A promise is replaced by its result. */
-  readonly #logs = new Map<string, Log | Promise<Log>>()
+  /** Each plugin's logger, once it has loaded. A promise is not kept, because it may reject for a passing reason. */
+  readonly #logs = new Map<string, Log>()
   readonly #resolvedCode = new WeakMap<Promise<ClientMethods>, ClientMethods>()
 
   constructor(logOf: (plugin: string) => Log | Promise<Log>) {
@@ -23,7 +23,7 @@ export class MethodLoader {
   load(plugin: string, code: ClientMethods | Promise<ClientMethods>): Loaded | Promise<Loaded> {
     const methods = code instanceof Promise ? (this.#resolvedCode.get(code) ?? code) : code
     const log = this.#logs.get(plugin) ?? this.#logOf(plugin)
-    this.#logs.set(plugin, log)
+    if (!isThenable(log)) this.#logs.set(plugin, log)
     if (!(methods instanceof Promise) && !isThenable(log)) return { methods, log }
 
     return Promise.all([methods, log]).then(([loadedMethods, loadedLog]) => {

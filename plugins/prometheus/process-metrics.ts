@@ -1,5 +1,6 @@
 /** Metrics of the process, with the same names as in other libraries for Node.js. */
 import { readdir } from 'node:fs/promises'
+import { getHeapStatistics } from 'node:v8'
 import { counter, gauge } from './family.ts'
 import type { Page } from './page.ts'
 
@@ -27,24 +28,30 @@ const startedAt = performance.timeOrigin / 1000
 
 export class ProcessMetrics {
   #openFds = 0
+  #residentBytes = 0
 
   /** Reads slow figures in the background, for the next page. */
   async poll(): Promise<void> {
     // Only Linux has this directory. Reading it opens one more descriptor.
-    const open = await readdir('/proc/self/fd').catch(() => [])
-    this.#openFds = Math.max(0, open.length - 1)
+    const open = await readdir('/proc/self/fd').catch(() => undefined)
+    if (open !== undefined) this.#openFds = open.length - 1
   }
 
   write(page: Page): void {
     const { user, system } = process.cpuUsage()
-    const { rss, heapTotal, heapUsed, external } = process.memoryUsage()
+    const heap = getHeapStatistics()
+    try {
+      this.#residentBytes = process.memoryUsage.rss()
+    } catch {
+      // On Linux this opens a file. A process without free descriptors needs its metrics most, so show the last figure.
+    }
     page.family(processFamilies.cpu).add((user + system) / 1e6)
-    page.family(processFamilies.resident).add(rss)
+    page.family(processFamilies.resident).add(this.#residentBytes)
     page.family(processFamilies.started).add(startedAt)
     page.family(processFamilies.openFds).add(this.#openFds)
-    page.family(processFamilies.heapTotal).add(heapTotal)
-    page.family(processFamilies.heapUsed).add(heapUsed)
-    page.family(processFamilies.external).add(external)
+    page.family(processFamilies.heapTotal).add(heap.total_heap_size)
+    page.family(processFamilies.heapUsed).add(heap.used_heap_size)
+    page.family(processFamilies.external).add(heap.external_memory)
     page.family(processFamilies.version).add(1, `version="${process.version}"`)
   }
 }
