@@ -41,10 +41,7 @@ declare module '../../engine/private-interfaces/fallback-methods.ts' {
   interface FallbackPlugins {
     cache: typeof cache
   }
-}
-
-declare module '../../engine/plugin.ts' {
-  interface StoreOperations {
+  interface FallbackMethods {
     /**
      * Returns the cache with this name, which all processes of the store share. The name may have 1 to 64 characters,
      * and `T` is the type of the cached values. This method does not contact the store. Only the methods of the
