@@ -9,14 +9,14 @@
  * 4. the default name.
  *
  * A config can be a script, so only running it shows which of these apply. But the script may itself read the variable,
- * for example to choose an address. So it gets a trial run, during which the variable holds the stored name.
+ * for example to choose an address. So it gets a trial run, during which the variable reads as the stored name.
  */
 import { readFile } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import type { Environment, ResolvedConfig } from '../config/index.ts'
 import { decodeIdentity } from '../storage/file/identity.ts'
 import { identityPath } from '../storage/file/layout.ts'
-import { shell, variablesIn, withFallback } from './dotenv.ts'
+import { shell } from './dotenv.ts'
 import { lacksName } from './failure.ts'
 
 const NODE_ID = 'CONCORD_NODE_ID'
@@ -32,15 +32,12 @@ type Trial =
 /** Loads the config, with the name that wins by the rules above. */
 export async function withNodeName(storedName: string | undefined, load: Load): Promise<ResolvedConfig> {
   if (storedName === undefined || process.env[NODE_ID]) return load({})
-  const trial = await withFallback(NODE_ID, storedName, () => loadOnTrial(load))
-  // Set the variable as dotenv would have done without the trial. No other write to the environment outlasts the trial.
-  if (!process.env[NODE_ID] && (await hasDotenvSkipped(storedName, trial))) process.env[NODE_ID] = storedName
-
+  const trial = await loadOnTrial(storedName, load)
   if (process.env[NODE_ID]) return load({}) // Rule 1, by an env file.
   if (trial.outcome === 'fails') throw trial.error
   if (trial.outcome === 'statesName') return trial.config // Rule 2.
   if (trial.outcome === 'usesDefaultName') {
-    // If the config has loaded any env file, dotenv may have skipped a name there. The stored name is then more likely
+    // If the config has loaded any env file, its loader may have taken the name for set, and skipped it. The stored name is then more likely
     // to be right than the default.
     const hasLoadedEnvFile = Object.keys(process.env).some(isSetByConfig)
     if (!hasLoadedEnvFile || trial.config.node.id === storedName) return trial.config // Rule 4.
@@ -48,26 +45,23 @@ export async function withNodeName(storedName: string | undefined, load: Load): 
   return load({ [NODE_ID]: storedName }) // Rule 3.
 }
 
-/** Hides the variable from the loader, so that it does not override a `node.id` that the config states itself. */
-async function loadOnTrial(load: Load): Promise<Trial> {
+/**
+ * Loads the config while `process.env` inherits the stored name. A script can read an inherited value. But it is no
+ * variable, so an env file can still set one, and the loader does not let it override a `node.id` of the config.
+ */
+async function loadOnTrial(storedName: string, load: Load): Promise<Trial> {
+  const prototype = Object.getPrototypeOf(process.env) as object
+  // An empty variable counts as unset, but would hide the inherited value.
+  delete process.env[NODE_ID]
+  Object.setPrototypeOf(process.env, { __proto__: prototype, [NODE_ID]: storedName })
   try {
     const config = await load({ [NODE_ID]: undefined })
     return { outcome: config.sources.has('node.id') ? 'statesName' : 'usesDefaultName', config }
   } catch (error) {
     return { outcome: lacksName(error) ? 'needsName' : 'fails', error }
+  } finally {
+    Object.setPrototypeOf(process.env, prototype)
   }
-}
-
-/**
- * Whether the trial has kept `.env` from setting the variable to `storedName`. The package dotenv skips a variable that
- * is set, and cannot be asked whether it did. So this looks for evidence, and accepts either of two kinds:
- * - Another variable of `.env` has appeared, so the file was loaded.
- * - The config states no name, so the name in `.env` can override nothing.
- */
-async function hasDotenvSkipped(storedName: string, { outcome }: Trial): Promise<boolean> {
-  const dotenv = await variablesIn('.env')
-  if (dotenv[NODE_ID] !== storedName) return false
-  return Object.keys(dotenv).some(isSetByConfig) || outcome === 'usesDefaultName' || outcome === 'needsName'
 }
 
 const isSetByConfig = (variable: string): boolean => variable in process.env && !(variable in shell())

@@ -1,18 +1,25 @@
 /**
- * Makes a `.env` file with a byte order mark work like one without. Some editors on Windows begin a file with that mark, and
- * Node.js takes it for a part of the first name. The first line `A=1` then sets "\uFEFFA" instead of "A".
+ * Refuses an environment that Node.js has misread from a `.env` file. Some editors on Windows begin a file with a byte
+ * order mark, and Node.js takes the mark for a part of the first name. `CONCORD_DATA_DIR` would then be unset, and the
+ * store would open in another directory.
  */
+import { ConcordError } from '../../core/errors.ts'
 
-/** Behind the mark, Node.js also leaves spaces and the word `export` in the name. */
-const MARKED_NAME = /^\uFEFF\s*(?:export\s+)?([\w.-]+)$/
+/** The mark of UTF-8 or of UTF-16, and the name behind it. Node.js also leaves spaces and the word `export` there. */
+const MARKED_NAME = /^(?:\uFEFF|\uFFFD{2})\s*(?:export\s+)?([\w.-]+)$/
 
 /**
- * Sets such a variable under its real name. It is set in `process.env` itself, because config files and libraries such as `pg`
- * and the AWS SDK read it there. A variable that is already set stays as it is, because the environment wins over the file.
+ * Checks all variables, because the application or its config may take the place of the store from any of them. A
+ * variable that is also set under its real name is accepted, because the environment would win over the file anyway.
+ *
+ * @throws `CONFIG_INVALID`
  */
-export function repairFirstVariable(): void {
-  for (const [marked, value] of Object.entries(process.env)) {
+export function refuseMisreadVariables(): void {
+  for (const marked of Object.keys(process.env)) {
     const name = MARKED_NAME.exec(marked)?.[1]
-    if (name !== undefined) process.env[name] ??= value
+    if (name === undefined || process.env[name] !== undefined) continue
+    const variable = marked.startsWith('\uFEFF') ? name : 'every variable'
+    const message = `Node.js has misread ${variable} of an env file, because the file begins with a byte order mark. Save it as UTF-8 without that mark`
+    throw new ConcordError('CONFIG_INVALID', message, { details: { problems: [{ path: '', message }] } })
   }
 }

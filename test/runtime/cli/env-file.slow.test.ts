@@ -100,7 +100,8 @@ const LOAD = `import { loadEnvFile } from 'node:process'\nloadEnvFile('node.env'
 /** Loads `.env` as the package dotenv does. */
 const LOAD_BY_HAND = `import { readFileSync } from 'node:fs'
   import { parseEnv } from 'node:util'
-  for (const [name, value] of Object.entries(parseEnv(readFileSync('.env', 'utf8')))) process.env[name] ??= value`
+  for (const [name, value] of Object.entries(parseEnv(readFileSync('.env', 'utf8'))))
+    if (!Object.hasOwn(process.env, name)) process.env[name] = value`
 
 /** A project with this config, and with the data of the node `web1` in `volume`. */
 async function withVolume(t: TestContext, files: Files, script: string, id?: string): Promise<string> {
@@ -115,6 +116,8 @@ test('an env file does not let a node start on the data of another', async (t) =
     await withVolume(t, { 'node.env': 'CURRENCY=EUR' }, LOAD, 'web2'),
     await withVolume(t, { '.env': 'CURRENCY=EUR' }, LOAD_BY_HAND, 'web2'),
     await withVolume(t, { 'node.env': 'CONCORD_NODE_ID=web2\nCURRENCY=EUR' }, LOAD),
+    await withVolume(t, { 'node.env': 'CONCORD_NODE_ID=web2' }, LOAD),
+    await withVolume(t, { '.env': 'CONCORD_NODE_ID=web2' }, LOAD_BY_HAND),
     await withVolume(t, { '.env': 'CONCORD_NODE_ID=web1' }, '', 'web2'),
   ])
     await assert.rejects(startNode(t, cwd, ['--data', 'volume']), /IDENTITY_MISMATCH/)
@@ -122,7 +125,7 @@ test('an env file does not let a node start on the data of another', async (t) =
 
 test("under --data, the name in an env file overrides the config's", async (t) => {
   for (const cwd of [
-    await withVolume(t, { 'node.env': '\uFEFFCONCORD_NODE_ID=web1' }, LOAD, 'web2'),
+    await withVolume(t, { 'node.env': 'CONCORD_NODE_ID=web1' }, LOAD, 'web2'),
     await withVolume(t, { '.env': 'CONCORD_NODE_ID=web1\nCURRENCY=EUR' }, LOAD_BY_HAND, 'web2'),
   ])
     await startNode(t, cwd, ['--data', 'volume'])

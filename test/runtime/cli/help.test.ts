@@ -147,7 +147,7 @@ test('after an unknown outcome the advice is to ask the same node', () => {
   }
   // A node that is not ready refuses other verbs, too.
   assert.doesNotMatch(
-    sentenceOf(new ConcordError('NOT_READY', 'no'), { verb: 'status', targetFlags }),
+    sentenceOf(new ConcordError('NOT_READY', 'no'), { verb: 'status', targetFlags, hasEndpointFlag: true }),
     /status --endpoint/,
   )
 })
