@@ -12,8 +12,9 @@
  * special code for derived verbs, and can run them even against a node of another version.
  */
 import { invalidArgument } from '../../../core/base/arguments.ts'
-import { secondsIn } from '../../../core/base/hints.ts'
+import { inShell, secondsIn } from '../../../core/base/hints.ts'
 import { parseJsonOrText } from '../../../core/codec/tagged-json.ts'
+import { isChangedNumber } from '../../helpers/typed-number.ts'
 import type { ClientCommandCall, CommandArgument, CommandOption, PluginCommand } from './plugin-command.ts'
 import type { AnyDefinition } from '../definition.ts'
 import type { Operation } from '../operations/operation.ts'
@@ -195,7 +196,8 @@ function inputOf(fields: readonly (readonly [string, Field])[], call: ClientComm
  *
  * @param name the argument or flag, for the error.
  * @throws `INVALID_VALUE` - the text is JSON that Concord refuses, such as an integer that would be rounded.
- * @throws `INVALID_ARGUMENT` - the text is a JSON list that has lost its quotes (see `itemsIn`).
+ * @throws `INVALID_ARGUMENT` - the text is a JSON list that has lost its quotes (see `itemsIn`), or a `value` is a
+ * number that would not come back as typed, such as `1.10`.
  */
 function read(name: string, field: Field, value: unknown): unknown {
   if (field.type === 'array') {
@@ -209,7 +211,11 @@ function read(name: string, field: Field, value: unknown): unknown {
     return seconds ?? (value.trim() === '' ? value : Number(value))
   }
   if (field.type === 'boolean') return value === 'true' ? true : value === 'false' ? false : value
-  return field.type === 'value' ? parseJsonOrText(value) : value
+  if (field.type !== 'value') return value
+  const parsed = parseJsonOrText(value)
+  if (!isChangedNumber(value, parsed)) return parsed
+  const expected = `${parsed} for the number, or ${inShell(JSON.stringify(value))} for the text`
+  throw invalidArgument(name, value, expected)
 }
 
 /** Matches `[a,b]`, which is what a shell makes of an unquoted `["a","b"]`. It does not match `[a],[b]`. */

@@ -15,6 +15,7 @@ import { join } from 'node:path'
 import { type ResolvedConfig, checkMayStart, explain, optionPaths, printable } from '../../config/index.ts'
 import { warningsOfUsualModes } from '../../config/validate/modes.ts'
 import { lacksOnlyVariables } from '../../config/validate/problems.ts'
+import { inShell } from '../../../core/base/hints.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { packageRoot } from '../package-root.ts'
 import { readCertificates } from '../../transport/certificates.ts'
@@ -107,7 +108,7 @@ function failed(cli: Cli, problems: readonly Problem[], config: ResolvedConfig |
   return new CliError(
     problems.every(({ error }) => error.code === first.code) ? first.code : 'CHECK_FAILED',
     problems.map(({ text }) => text).join('\n'),
-    key === undefined ? undefined : `${COMMAND} config explain ${key}${cli.targetFlags}`,
+    key === undefined ? undefined : `${COMMAND} config explain ${inShell(key)}${cli.targetFlags}`,
     EXIT.checkFailed,
   )
 }

@@ -12,7 +12,9 @@
  */
 import { lstat, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { inspect } from 'node:util'
 
+import { inShell } from '../../../core/base/hints.ts'
 import { isBusyFile } from '../../../engine/helpers/busy-files.ts'
 import { MalformedError, NEEDS_NEWER_VERSION, NewerFormatError } from '../../../core/codec/bytes.ts'
 import { ConcordError } from '../../../core/errors.ts'
@@ -139,7 +141,7 @@ function notOpened(dir: string, error: ConcordError): ConcordError {
     return new ConcordError(code, message, { outcome: 'not-applied', retryable, details, cause })
   }
   if (code !== 'DIRECTORY_LOCKED') return error
-  const text = `${message}; several processes can use one node with open({ shared: true }), and connect('${dir}') reaches the node that has it`
+  const text = `${message}; several processes can use one node with open({ shared: true }), and connect(${inspect(dir)}) reaches the node that has it`
   return new ConcordError(code, text, { retryable, details, cause })
 }
 
@@ -147,7 +149,8 @@ async function openFailureText(dir: string, cause: unknown): Promise<string> {
   const { message, path = dir } = cause as NodeJS.ErrnoException
   if (isForbidden(cause) && !isBusyFile(cause)) {
     const user = process.geteuid?.()
-    const advice = user === undefined ? '' : `. As root: mkdir -p ${dir} && chown -R ${user} ${dir}`
+    const word = inShell(dir)
+    const advice = user === undefined ? '' : `. As root: mkdir -p ${word} && chown -R ${user} ${word}`
     return `storage.dir: no permission: ${await describeOwner(path, stat, user)}${advice}`
   }
   if (errorCode(cause) === 'EROFS')
