@@ -8,7 +8,7 @@
  *   of one field would turn an application's `Buffer` in another field into a plain `Uint8Array`.
  *
  * A key's revision is a number that rises when the key is written. The edit is saved only if the key still has the
- * revision that the user has edited, so it cannot overwrite someone else's change.
+ * revision that the user has edited, so it cannot overwrite someone else's change unless the user insists.
  */
 import { isMap, isSet, isUint8Array } from 'node:util/types'
 import { fromJson, type Route, type RouteCall, type Value } from '../../engine/plugin.ts'
@@ -16,7 +16,7 @@ import { fromJson, type Route, type RouteCall, type Value } from '../../engine/p
 interface Edit {
   readonly key: string
   readonly value: unknown
-  readonly ifRevision: number
+  readonly ifRevision: number | null
   readonly ttl: number | null | 'keep'
 }
 
@@ -34,9 +34,9 @@ export const saveRoute: Route = {
       key: { type: 'string' },
       value: { description: 'Tagged JSON.' },
       ifRevision: {
-        type: 'integer',
+        type: ['integer', 'null'],
         minimum: 0,
-        description: 'The revision that was edited; 0 for a new key.',
+        description: 'The revision that was edited; 0 for a new key. Pass null to overwrite any revision.',
       },
       ttl: {
         anyOf: [{ type: ['number', 'null'] }, { const: 'keep' }],
@@ -71,11 +71,13 @@ async function save({ body, store, memory }: RouteCall): Promise<object> {
   // Read through the cluster's leader, so that the entry is current. `memory` counts the values that this request reads
   // against the server's memory budget for reads.
   const before = await store.getEntry(key, { consistency: 'leader', ...memory.options })
-  if ((before?.revision ?? 0) !== ifRevision) return { ok: false }
+  if (ifRevision !== null && (before?.revision ?? 0) !== ifRevision) return { ok: false }
   const ttl = wanted === 'keep' ? (before?.ttl ?? null) : wanted
   const typed = withBuffersOf(memory.open(before?.value), edited) as Value
+  const options = { ttl: ttl ?? undefined, ...memory.options }
+  if (ifRevision === null) return { ok: true, revision: (await store.put(key, typed, options)).revision, ttl }
   // The write checks the revision again, because the key may have changed since the read.
-  const result = await store.putIf(key, typed, { ifRevision, ttl: ttl ?? undefined, ...memory.options })
+  const result = await store.putIf(key, typed, { ifRevision, ...options })
   return result.ok ? { ok: true, revision: result.revision, ttl } : { ok: false }
 }
 

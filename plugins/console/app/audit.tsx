@@ -27,6 +27,8 @@ type Texts =
   | 'target'
   | 'key'
   | 'key_hash'
+  | 'prefix'
+  | 'prefix_hash'
 
 interface Entry extends Readonly<Partial<Record<Texts, string>>> {
   readonly timestamp: string
@@ -38,6 +40,8 @@ interface Entry extends Readonly<Partial<Record<Texts, string>>> {
   readonly revision?: number
   readonly ttl_seconds?: number
   readonly compressed?: true
+  readonly dry_run?: true
+  readonly unchanged?: true
   readonly metadata?: unknown
 }
 
@@ -117,11 +121,32 @@ function SearchForm({ filter }: { readonly filter: Filter }): VNode {
   )
 }
 
+/** The prefix to which a call was limited. If a search for `wanted` has found the entry, that is its prefix. */
+function prefixOf({ prefix, prefix_hash: hash }: Entry, wanted: string | undefined): VNode | undefined {
+  if (prefix === undefined && hash === undefined) return undefined
+  const text = prefix ?? (isPseudonym(wanted) ? undefined : wanted)
+  return (
+    <>
+      {' '}
+      prefix{' '}
+      {text === undefined ? (
+        <a href={href('audit', { key: hash })}>{pseudonymOf(hash!)}</a>
+      ) : (
+        <a class="mono" href={href('keys', { prefix: text })}>
+          {excerpt(labelOf(text))}
+        </a>
+      )}
+    </>
+  )
+}
+
 /** @param wanted the key or pseudonym that was searched for: an entry that was found has it, if only as a pseudonym. */
 function subjectOf(entry: Entry, wanted: string | undefined): VNode {
   const hashes = entry.key_hashes ?? (entry.key_hash === undefined ? [] : [entry.key_hash])
   const matchingHash = isPseudonym(wanted) ? hashes.find((hash) => hash.startsWith(wanted!)) : undefined
-  const key = matchingHash === undefined ? (wanted ?? entry.key ?? entry.keys?.[0]) : undefined
+  const prefix = prefixOf(entry, wanted)
+  const key =
+    matchingHash === undefined && prefix === undefined ? (wanted ?? entry.key ?? entry.keys?.[0]) : undefined
   const pseudonym = matchingHash ?? hashes[0]
   const others = ((entry.keys ?? entry.key_hashes)?.length ?? 1) - 1
   const details = [others > 0 && `and ${count(others)} more`, entry.target, entry.metadata].filter(Boolean)
@@ -139,6 +164,7 @@ function subjectOf(entry: Entry, wanted: string | undefined): VNode {
         </a>
       )}
       {details.map((detail) => ` ${excerpt(detail)}`)}
+      {prefix}
       {entry.ttl_seconds !== undefined && (
         <>
           {' '}
@@ -173,10 +199,10 @@ export function AuditView(): VNode {
     { title: 'Node', cell: ({ node }) => node },
     {
       title: 'Operation',
-      cell: ({ operation, within }) => (
+      cell: ({ operation, within, dry_run: isDryRun }) => (
         <>
           <code>{excerpt(operation)}</code>
-          {within && <span class="muted"> in {within}</span>}
+          {within && <span class="muted"> in {within}</span>} {isDryRun && <Badge>preview</Badge>}
         </>
       ),
     },
@@ -198,10 +224,11 @@ export function AuditView(): VNode {
     },
     {
       title: 'Result',
-      cell: ({ result, code = result, outcome }) => (
+      cell: ({ result, code = result, outcome, unchanged }) => (
         <>
           <Badge tone={result === 'ok' ? 'good' : 'bad'}>{code}</Badge>
           {outcome === 'unknown' && ' may have been applied'}
+          {unchanged && ' changed nothing'}
         </>
       ),
     },

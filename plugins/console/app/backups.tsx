@@ -2,11 +2,12 @@
 import type { VNode } from 'preact'
 import { useEffect, useMemo, useState } from 'preact/hooks'
 import { labelOf } from './keys/text.ts'
+import { useAction } from './shared/action.tsx'
 import { call, request } from './shared/api.ts'
 import { Badge, type Column, Field, Panel, Problem, Show, Table, Time } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { bytes, count, localTime, zoneAt } from './shared/format.ts'
-import { useAction, useLoad } from './shared/hooks.ts'
+import { useLoad } from './shared/hooks.ts'
 import { MemberLink, OtherMembers } from './shared/member-links.tsx'
 import { href } from './shared/route.ts'
 import { useStatus } from './shared/status.ts'
@@ -26,8 +27,13 @@ interface Backup {
   readonly problem: string | null
 }
 
-interface Plan extends Readonly<Record<'added' | 'changed' | 'removed' | 'expired', number>> {
+/** What a restore has done, or what its dry run would do. */
+interface Report extends Readonly<
+  Record<'restored' | 'added' | 'changed' | 'removed' | 'expired' | 'revision', number>
+> {
   readonly leftOut?: readonly { readonly message: string }[]
+  readonly resumedSchedules?: readonly string[]
+  readonly pausedSchedules?: readonly string[]
 }
 
 const pathOf = ({ name }: Backup): string => `backups/${encodeURIComponent(name)}`
@@ -48,16 +54,45 @@ async function download(backup: Backup): Promise<void> {
   URL.revokeObjectURL(url)
 }
 
+function Changes({ plan, prefix }: { readonly plan: Report; readonly prefix: string }): VNode {
+  const { restored, added, changed, removed, expired } = plan
+  if (added + changed + removed > 0)
+    return (
+      <strong>{`Keys: ${count(added)} added, ${count(changed)} changed, ${count(removed)} deleted.`}</strong>
+    )
+  const isUnknown = prefix !== '' && restored + expired === 0
+  return (
+    <p class="notice warn">
+      <strong>No key would change.</strong>
+      {isUnknown && ' Neither the backup nor the store has a key with this prefix. Is it mistyped?'}
+    </p>
+  )
+}
+
+const SCHEDULES_SHOWN = 10
+
+const schedulesNotice = (title: string, names: readonly string[] = []): VNode | false =>
+  names.length > 0 && (
+    <p class="notice warn">
+      <strong>{title}</strong> {names.slice(0, SCHEDULES_SHOWN).map(labelOf).join(', ')}
+      {names.length > SCHEDULES_SHOWN && ` and ${count(names.length - SCHEDULES_SHOWN)} more`}.
+    </p>
+  )
+
 /** @param signal ends the dry run, but not a restore that the user has confirmed. */
 async function restore(
   backup: Backup,
   prefix: string,
   signal: AbortSignal,
-  onConfirm: () => void,
+  setProgress: (text: string) => void,
 ): Promise<void> {
   const path = `${pathOf(backup)}/restore`
   const body = prefix === '' ? {} : { prefix }
-  const plan = await call<Plan>('POST', path, { body: { ...body, dryRun: true }, timeoutMs, signal })
+  setProgress('Comparing the backup with the store…')
+  const plan = await call<Report>('POST', path, { body: { ...body, dryRun: true }, timeoutMs, signal }).catch(
+    (error: unknown) => (signal.aborted ? undefined : Promise.reject(error)),
+  )
+  if (plan === undefined) return
   const text = (
     <div class="stack">
       <p>
@@ -70,7 +105,9 @@ async function restore(
         )}{' '}
         are replaced with those of <code>{backup.name}</code>. Changes since then are lost.
       </p>
-      <strong>{`Keys: ${count(plan.added)} added, ${count(plan.changed)} changed, ${count(plan.removed)} deleted.`}</strong>
+      <Changes plan={plan} prefix={prefix} />
+      {schedulesNotice('These paused schedules are resumed:', plan.resumedSchedules)}
+      {schedulesNotice('These schedules are paused again:', plan.pausedSchedules)}
       {plan.expired > 0 && <p class="muted">Left out because they have expired: {count(plan.expired)}.</p>}
       {plan.leftOut?.map(({ message }) => (
         <p class="muted">Left out: {message}</p>
@@ -79,9 +116,9 @@ async function restore(
   )
   const title = `Restore the backup of ${localTime(backup.createdAt)} ${zoneAt(backup.createdAt)}?`
   if (!(await confirm({ title, text, action: 'Restore' }))) return
-  onConfirm()
-  const { revision } = await call<{ revision: number }>('POST', path, { body, timeoutMs })
-  notify(`Restored at revision ${revision}.`)
+  setProgress('Restoring the backup…')
+  const { revision, restored, removed } = await call<Report>('POST', path, { body, timeoutMs })
+  notify(restored + removed === 0 ? 'The restore has changed no key.' : `Restored at revision ${revision}.`)
 }
 
 /** The page cannot tell whether members share a directory: equal paths may be on different machines. */
@@ -99,11 +136,11 @@ export function BackupsView(): VNode {
   const [prefix, setPrefix] = useState('')
   const closed = useMemo(() => new AbortController(), [])
   useEffect(() => () => closed.abort(), [])
-  const button = (label: string, doing: string, work: () => Promise<void>, style?: string): VNode => (
+  const button = (label: string, title: string, work: () => Promise<void>, style?: string): VNode => (
     <button
       class={style}
       aria-disabled={isBusy}
-      onClick={() => run(() => (setProgress(doing), work().finally(list.reload)))}
+      onClick={() => run(title, () => (setProgress(`${title}…`), work().finally(list.reload)))}
     >
       {label}
     </button>
@@ -144,10 +181,10 @@ export function BackupsView(): VNode {
       kind: 'actions',
       cell: (backup) => (
         <>
-          {button('Verify', 'Verifying the backup…', () => verify(backup))}{' '}
-          {button('Download', 'Downloading the backup…', () => download(backup))}{' '}
-          {button('Restore…', 'Comparing the backup with the store…', () =>
-            restore(backup, prefix, closed.signal, () => setProgress('Restoring the backup…')),
+          {button('Verify', `Verifying ${backup.name}`, () => verify(backup))}{' '}
+          {button('Download', `Downloading ${backup.name}`, () => download(backup))}{' '}
+          {button('Restore…', `Restoring ${backup.name}`, () =>
+            restore(backup, prefix, closed.signal, setProgress),
           )}
         </>
       ),
@@ -156,7 +193,7 @@ export function BackupsView(): VNode {
   return (
     <Panel
       title="Backups"
-      actions={list.data && button('Create backup', 'Creating a backup…', create, 'primary')}
+      actions={list.data && button('Create backup', 'Creating a backup', create, 'primary')}
     >
       <Problem error={error} isSticky />
       {list.data && (status || isBusy) && (

@@ -2,11 +2,12 @@
 import type { VNode } from 'preact'
 import { may, usePermissions } from './keys/permissions.ts'
 import { labelOf } from './keys/text.ts'
+import { useAction } from './shared/action.tsx'
 import { call } from './shared/api.ts'
 import { type Column, Panel, Problem, Show, Table } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { bytes, count } from './shared/format.ts'
-import { useAction, useLoad } from './shared/hooks.ts'
+import { useLoad } from './shared/hooks.ts'
 
 const REFRESH_MS = 2000
 
@@ -45,7 +46,10 @@ export function CachesView(): VNode {
     cell: ({ name }) =>
       permissions !== undefined &&
       may(permissions, 'write', `cache/${name}`) && (
-        <button aria-disabled={isBusy} onClick={() => run(() => clear(name).finally(list.reload))}>
+        <button
+          aria-disabled={isBusy}
+          onClick={() => run(`Clearing ${labelOf(name)}`, () => clear(name).finally(list.reload))}
+        >
           Clear…
         </button>
       ),

@@ -4,11 +4,12 @@ import { useState } from 'preact/hooks'
 import { grantedWithin, type Permissions } from '../keys-api.ts'
 import { forbidden, may, usePermissions } from './keys/permissions.ts'
 import { labelOf, quoted } from './keys/text.ts'
+import { useAction } from './shared/action.tsx'
 import { call } from './shared/api.ts'
 import { Badge, type Column, Panel, Problem, Show, Table } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { count, duration } from './shared/format.ts'
-import { useAction, useLoad } from './shared/hooks.ts'
+import { useLoad } from './shared/hooks.ts'
 import { Pager } from './shared/pager.tsx'
 
 const PAGE_SIZE = 50
@@ -75,7 +76,10 @@ function Counters({
     kind: 'actions',
     cell: ({ key }) =>
       may(permissions, 'write', LIMITS + key) && (
-        <button aria-disabled={isBusy} onClick={() => run(() => reset(key).finally(page.reload))}>
+        <button
+          aria-disabled={isBusy}
+          onClick={() => run(`Resetting ${labelOf(key)}`, () => reset(key).finally(page.reload))}
+        >
           Reset…
         </button>
       ),

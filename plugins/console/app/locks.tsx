@@ -1,11 +1,11 @@
 /** The holders of locks and elections, and the instances of services. */
 import type { VNode } from 'preact'
 import { labelOf } from './keys/text.ts'
+import { useAction } from './shared/action.tsx'
 import { call, envelope } from './shared/api.ts'
 import { type Column, Time } from './shared/components.tsx'
 import { confirm, notify } from './shared/dialogs.tsx'
 import { count, duration, excerpt } from './shared/format.ts'
-import { useAction } from './shared/hooks.ts'
 import { type LoadPage, NameList } from './shared/name-list.tsx'
 import { href } from './shared/route.ts'
 
@@ -113,7 +113,10 @@ export function LocksView(): VNode {
       title: 'Actions',
       kind: 'actions',
       cell: (row) => (
-        <button aria-disabled={isBusy} onClick={() => run(() => release(row).then(reload))}>
+        <button
+          aria-disabled={isBusy}
+          onClick={() => run(`Releasing ${labelOf(row.name)}`, () => release(row).then(reload))}
+        >
           Release…
         </button>
       ),

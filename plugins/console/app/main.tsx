@@ -1,6 +1,7 @@
 /** The frame of the console: navigation, the connection to the node, and the current view. */
 import { type ComponentType, render, type VNode } from 'preact'
-import { useEffect } from 'preact/hooks'
+import { useEffect, useMemo } from 'preact/hooks'
+import type { Permissions } from '../keys-api.ts'
 import { AuditView } from './audit.tsx'
 import { BackupsView } from './backups.tsx'
 import { CachesView } from './caches.tsx'
@@ -10,11 +11,13 @@ import { KeysView } from './keys/view.tsx'
 import { LimitsView } from './limits.tsx'
 import { LocksView } from './locks.tsx'
 import { SchedulesView } from './schedules.tsx'
+import { endOutages, Failures } from './shared/action.tsx'
 import { AdminsOnly } from './shared/admins-only.tsx'
 import { call, hasCode } from './shared/api.ts'
 import { Empty, NeedsPlugin, Problem } from './shared/components.tsx'
 import { Dialogs } from './shared/dialogs.tsx'
 import { useLoad } from './shared/hooks.ts'
+import { OtherMembers } from './shared/member-links.tsx'
 import { MembersContext, usePolledMembers } from './shared/members.ts'
 import { href, useRoute } from './shared/route.ts'
 import { session, signOut } from './shared/session.ts'
@@ -48,8 +51,33 @@ const VIEWS: readonly ViewEntry[] = [
 const STATUS_MS = 1000
 const STATUS_TIMEOUT_MS = 4000
 
-const loadStatus = (signal: AbortSignal): Promise<NodeStatus> =>
-  call('GET', 'status', { signal, timeoutMs: STATUS_TIMEOUT_MS })
+/**
+ * Returns the function that polls the node's status. A token that may read no key gets no status, but may have other
+ * permissions. The node writes each refusal to its audit log, so after the first one the function polls the token's
+ * rights instead. That way the page still notices when the token is revoked, or when the node is away.
+ */
+function statusLoader(): (signal: AbortSignal) => Promise<{ readonly status: NodeStatus | undefined }> {
+  /** The prefixes that the token could read when the status was refused. */
+  let refusedFor: string | undefined
+  return async (signal) => {
+    const options = { signal, timeoutMs: STATUS_TIMEOUT_MS }
+    const startMs = performance.now()
+    const readable = async (): Promise<string> =>
+      JSON.stringify((await call<Permissions>('GET', 'console/rights', options)).read)
+    let status: NodeStatus | undefined
+    if (refusedFor === undefined || refusedFor !== (await readable())) {
+      try {
+        status = await call<NodeStatus>('GET', 'status', options)
+        refusedFor = undefined
+      } catch (error) {
+        if (!hasCode(error, 'FORBIDDEN')) throw error
+        refusedFor = await readable()
+      }
+    }
+    if (status?.cluster.leader !== null) endOutages(startMs)
+    return { status }
+  }
+}
 
 /** Shows a view, or the reason why the user cannot see it. */
 function ViewOrReason({ View, plugin, adminsOnly }: ViewEntry): VNode {
@@ -61,9 +89,8 @@ function ViewOrReason({ View, plugin, adminsOnly }: ViewEntry): VNode {
 function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
   const { view } = useRoute()
   const current = VIEWS.find(({ id }) => id === view) ?? VIEWS[0]!
-  const { data: status, error } = useLoad(loadStatus, [], STATUS_MS)
-  // A token that may read no key gets no status, but may have other permissions.
-  const isForbidden = hasCode(error, 'FORBIDDEN')
+  const { data, error } = useLoad(useMemo(statusLoader, []), [], STATUS_MS)
+  const status = data?.status
   const isDisconnected = hasCode(error, 'DISCONNECTED')
   const members = usePolledMembers(status, current.View === ClusterView)
   const alarm = status && !isDisconnected ? alarmOf(status, members.data ?? []) : undefined
@@ -95,16 +122,18 @@ function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
       </aside>
       <main>
         <h1 class="unseen">{current.title}</h1>
-        {isDisconnected && status ? (
-          <p class="notice bad sticky" role="alert">
-            <strong>Disconnected.</strong> {status.node} does not respond, so this page may be out of date.
-            Reconnecting…
-          </p>
-        ) : (
-          <Problem error={isForbidden ? undefined : error} />
-        )}
         <MembersContext.Provider value={{ ...members, isDisconnected }}>
-          {status || isForbidden ? content : !error && <Empty>Loading…</Empty>}
+          {isDisconnected && status ? (
+            <div class="notice bad sticky" role="alert">
+              <strong>Disconnected.</strong> {status.node} does not respond, so this page may be out of date.
+              Reconnecting…
+              <OtherMembers label="Other members:" to={href(current.id)} />
+            </div>
+          ) : (
+            <Problem error={error} />
+          )}
+          <Failures />
+          {data ? content : !error && <Empty>Loading…</Empty>}
         </MembersContext.Provider>
         <Dialogs />
       </main>

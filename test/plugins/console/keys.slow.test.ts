@@ -120,7 +120,7 @@ test('the routes of the Keys view', async (t) => {
     assert.equal((await call('GET', '/api/v1/console/rights')).status, 401)
   })
 
-  const save = (value: unknown, ifRevision: number, ttl: unknown = 'keep', token = editor) =>
+  const save = (value: unknown, ifRevision: number | null, ttl: unknown = 'keep', token = editor) =>
     ask('POST', 'save', token, { key: 'edited', value: toJson(value), ifRevision, ttl })
 
   await t.test('a save is conditional, needs the permission, and keeps the time of expiry', async () => {
@@ -133,6 +133,8 @@ test('the routes of the Keys view', async (t) => {
     assert.ok(value === 3 && ttl! > 3000 && ttl! <= 3600)
     await save(5, second.revision, null)
     assert.equal(await db.ttl('edited'), null)
+    await save(6, null, null)
+    assert.equal(await db.get('edited'), 6)
   })
 
   await t.test('bytes keep their type when they change or move', async () => {

@@ -169,7 +169,6 @@ function columnsOf({ status, members, isStale, isDisconnected }: ClusterProps): 
 
 function pluginsCell(state: MemberState | null): string {
   if (state === null) return '–'
-  if (state.plugins === undefined) return 'not reported by this version'
   return state.plugins.toSorted().join(', ') || 'none'
 }
 

@@ -1,58 +1,37 @@
 /** The form that creates, changes and deletes a key. It follows the stored value until the user edits it. */
 import type { VNode } from 'preact'
-import { useMemo, useState } from 'preact/hooks'
+import { useLayoutEffect, useMemo, useState } from 'preact/hooks'
 import type { Permissions } from '../../keys-api.ts'
+import { dismiss, Overtaken, useAction } from '../shared/action.tsx'
+import { mayBeApplied } from '../shared/api.ts'
 import { Field, Problem } from '../shared/components.tsx'
 import { confirm, notify } from '../shared/dialogs.tsx'
-import { useAction } from '../shared/hooks.ts'
-import { type Session, session } from '../shared/session.ts'
 import { Difference } from './difference.tsx'
-import { ABSENT, deleteEntry, type Entry, writeEntry } from './entry.ts'
+import { type Draft, draftOf, useDraft } from './draft.ts'
+import {
+  ABSENT,
+  deleteEntry,
+  type Edit,
+  editOf,
+  type Entry,
+  expiryText,
+  isResultOf,
+  writeEntry,
+} from './entry.ts'
 import { forbidden, may } from './permissions.ts'
 import { Switch } from './switch.tsx'
-import { type Format, formatOf, FORMATS, guessFormat, jsonOf, labelOf, quoted, textOf } from './text.ts'
-
-interface Draft {
-  /** The entry at which the edit began. */
-  readonly base: Entry
-  readonly text: string
-  /** Undefined for a new value, until the user chooses one. */
-  readonly format: Format | undefined
-  readonly expiry: 'keep' | 'never' | 'after'
-  readonly seconds: string
-}
-
-function draftOf(base: Entry): Draft {
-  const format = formatOf(base.value)
-  return {
-    base,
-    text: textOf(base.value, format),
-    format: base.revision === 0 ? undefined : format,
-    expiry: 'keep',
-    seconds: '',
-  }
-}
-
-/** Unsaved edits by key. They survive a look at another key or view, and end when the user signs out. */
-const unsaved = new WeakMap<Session, Map<string | undefined, Draft>>()
-
-addEventListener('beforeunload', (event) => {
-  if (unsaved.get(session.value)?.size) event.preventDefault()
-})
-
-function useDraft(key: string | undefined): [Draft | undefined, (draft: Draft | undefined) => void] {
-  const drafts = unsaved.get(session.value) ?? new Map<string | undefined, Draft>()
-  unsaved.set(session.value, drafts)
-  const [draft, setDraft] = useState(drafts.get(key))
-  const update = (next: Draft | undefined): void => {
-    if (next === undefined) drafts.delete(key)
-    else drafts.set(key, next)
-    setDraft(next)
-  }
-  return [draft, update]
-}
+import { type Format, FORMATS, guessFormat, jsonOf, labelOf, quoted } from './text.ts'
 
 const rowsFor = (text: string): number => Math.max(4, text.split('\n', 18).length)
+
+/** The TTL that gives a key the expiry that the form shows, whatever expiry the key has by now. */
+function ttlOf({ base: { expiresAt }, expiry, seconds }: Draft): number | null {
+  if (expiry === 'after') return Number(seconds)
+  if (expiry === 'never' || expiresAt === undefined) return null
+  const leftMs = expiresAt - Date.now()
+  if (leftMs <= 0) throw new Error('The earlier time of expiry has passed. Choose another under Expires.')
+  return leftMs / 1000
+}
 
 interface EditorProps {
   readonly name: string
@@ -66,69 +45,119 @@ interface EditorProps {
 
 export function Editor({ name, isNew = false, entry, permissions, onWrite }: EditorProps): VNode {
   const [edited, setDraft] = useDraft(isNew ? undefined : name)
-  const stored = useMemo(() => draftOf(entry), [entry.revision])
+  const stored = useMemo(() => draftOf(name, entry), [name, entry.revision])
   const draft = edited ?? stored
   const format = draft.format ?? guessFormat(draft.text)
-  const edit = (fields: Partial<Draft>): void => setDraft({ ...draft, ...fields })
-  const { run, isBusy, error } = useAction()
+  const { run, isBusy, error, anyway } = useAction()
   const mayWrite = may(permissions, 'write', name)
-  const hasTtl = entry.expiresAt !== undefined
+  const hasTtl = draft.base.expiresAt !== undefined
   const label = <code>{labelOf(name)}</code>
+  const saving = `Saving ${labelOf(name)}`
+  // The watch may report the user's own write before its response arrives.
+  const [isWriting, setWriting] = useState(false)
+  const hasConflict = draft.base.revision !== entry.revision && !isWriting
+  const isUnchanged = edited === undefined && entry.revision > 0
 
-  async function save(base: Entry): Promise<void> {
-    if (!mayWrite) throw forbidden(`write the key ${quoted(name)}`)
-    const { text, expiry, seconds } = draft
-    const ttl = { keep: 'keep' as const, never: null, after: Number(seconds) }[expiry]
-    const written = await writeEntry(name, base, jsonOf(text, format), ttl)
-    onWrite(written)
-    if (written === undefined && isNew) throw new Error(`The key ${labelOf(name)} exists already.`)
-    // Also keeps the base of a form without edits, so that the conflict is shown.
-    setDraft(written === undefined ? draft : undefined)
-    notify(
-      written === undefined ? 'Not saved: the key has changed.' : `Saved as revision ${written.revision}.`,
-    )
+  function edit(fields: Partial<Draft>): void {
+    // "Overwrite anyway" would write the draft as it was before this change.
+    if (anyway) dismiss(saving)
+    setDraft({ ...draft, ...fields, isAsSent: false })
   }
 
-  async function overwrite(): Promise<void> {
-    const draftValue: unknown = JSON.parse(jsonOf(draft.text, format))
+  function discard(): void {
+    dismiss(saving)
+    setDraft(undefined)
+  }
+
+  // A save whose response was lost may show up much later, for example when the node is back.
+  useLayoutEffect(() => {
+    if (!hasConflict || draft.unconfirmed === undefined || !isResultOf(draft.unconfirmed, entry)) return
+    dismiss(saving)
+    setDraft(draft.isAsSent ? undefined : { ...draft, base: entry, unconfirmed: undefined })
+    notify(`Saved as revision ${entry.revision}.`)
+  }, [hasConflict, draft.unconfirmed, entry.revision])
+
+  /** Resolves with false after a conflict. */
+  async function write(ttl: Edit['ttl'], ifRevision: number | null): Promise<boolean> {
+    if (!mayWrite) throw forbidden(`write the key ${quoted(name)}`)
+    const sent = editOf(draft.base, jsonOf(draft.text, format), ttl)
+    const written = await writeEntry(name, sent, ifRevision).catch((failure: unknown) => {
+      if (mayBeApplied(failure)) setDraft({ ...draft, unconfirmed: sent, isAsSent: true })
+      throw failure
+    })
+    onWrite(written)
+    if (written === undefined) return false
+    setDraft(undefined)
+    notify(`Saved as revision ${written.revision}.`)
+    return true
+  }
+
+  async function save(): Promise<void> {
+    setWriting(!hasConflict)
+    const ttl = draft.expiry === 'keep' ? 'keep' : ttlOf(draft)
+    if (await write(ttl, draft.base.revision).finally(() => setWriting(false))) return
+    if (isNew) throw new Error(`The key ${labelOf(name)} exists already.`)
+    notify('Not saved: the key has changed.')
+  }
+
+  async function overwrite(ifRevision: number | null): Promise<void> {
+    if (!(await write(ttlOf(draft), ifRevision)))
+      throw new Overtaken('saved', 'Overwrite anyway', () => overwrite(null))
+  }
+
+  async function askToOverwrite(): Promise<void> {
+    const { json, expiresAt } = editOf(draft.base, jsonOf(draft.text, format), ttlOf(draft))
     const text = (
       <div class="stack">
         <p>Your edit replaces the other change of {label}:</p>
-        <Difference before={entry.value} after={draftValue} />
+        <Difference before={entry.value} after={JSON.parse(json)} />
+        <p>
+          Afterwards the key <strong>{expiryText(expiresAt)}</strong>.
+          {entry.revision > 0 && ` At present it ${expiryText(entry.expiresAt)}.`}
+        </p>
       </div>
     )
-    if (await confirm({ title: 'Overwrite the other change?', text, action: 'Overwrite' })) await save(entry)
+    if (await confirm({ title: 'Overwrite the other change?', text, action: 'Overwrite' }))
+      await overwrite(entry.revision)
   }
 
-  async function remove(): Promise<void> {
-    const text = <p>{label} can be brought back from its history, for as long as that is kept.</p>
-    if (!(await confirm({ title: 'Delete this key?', text, action: 'Delete' }))) return
-    const isDeleted = await deleteEntry(name, entry)
+  async function remove(ifRevision: number | null): Promise<void> {
+    const isDeleted = await deleteEntry(name, ifRevision)
     onWrite(isDeleted ? ABSENT : undefined)
-    if (!isDeleted) throw new Error('The key has changed meanwhile, and was not deleted.')
+    if (!isDeleted) throw new Overtaken('deleted', 'Delete anyway', () => remove(null))
     setDraft(undefined)
     notify('Deleted.')
   }
 
-  // The watch may report the user's own write before its response arrives.
-  const [isWriting, setWriting] = useState(false)
-  const hasConflict = draft.base.revision !== entry.revision && !isWriting
+  async function askToRemove(): Promise<void> {
+    const text = <p>{label} can be brought back from its history, for as long as that is kept.</p>
+    if (await confirm({ title: 'Delete this key?', text, action: 'Delete' })) await remove(entry.revision)
+  }
+
   const submit = (event: Event): void => {
     event.preventDefault()
-    run(async () => {
-      setWriting(!hasConflict)
-      await save(draft.base).finally(() => setWriting(false))
-    })
+    if (!isUnchanged) run(saving, save)
   }
   const deleteButton = entry.revision > 0 && may(permissions, 'delete', name) && (
-    <button type="button" class="danger last" aria-disabled={isBusy} onClick={() => run(remove)}>
+    <button
+      type="button"
+      class="danger last"
+      aria-disabled={isBusy}
+      onClick={() => run(`Deleting ${labelOf(name)}`, askToRemove)}
+    >
       Delete…
     </button>
+  )
+  const problem = (
+    <>
+      <Problem error={error ?? entry.refusal} />
+      {anyway && <div class="toolbar">{anyway}</div>}
+    </>
   )
   if (entry.refusal) {
     return (
       <div class="editor">
-        <Problem error={error ?? entry.refusal} />
+        {problem}
         {deleteButton && <div class="toolbar">{deleteButton}</div>}
       </div>
     )
@@ -142,7 +171,7 @@ export function Editor({ name, isNew = false, entry, permissions, onWrite }: Edi
             <textarea rows={rowsFor(stored.text)} readOnly value={stored.text} />
           </Field>
         )}
-        <Problem error={error} />
+        {problem}
         <div class="toolbar">
           <span class="muted">The token may not write this key.</span>
           {deleteButton}
@@ -203,27 +232,32 @@ export function Editor({ name, isNew = false, entry, permissions, onWrite }: Edi
         <div class="notice warn editor">
           <p role="alert">
             <strong>Conflict.</strong> The key{' '}
-            {entry.revision === 0 ? 'was deleted or has expired' : 'was changed'} while you were editing it.
-            Your edit is not saved. The other change:
+            {entry.revision === 0 ? 'was deleted or has expired' : 'was changed'} while you were editing it.{' '}
+            {draft.unconfirmed
+              ? 'The history shows whether your edit was saved before that.'
+              : 'Your edit is not saved.'}{' '}
+            The other change:
           </p>
           <Difference before={draft.base.value} after={entry.value} />
         </div>
       )}
-      <Problem error={error} />
+      {problem}
       <div class="toolbar">
-        <button class="primary" aria-disabled={isBusy || hasConflict}>
+        <button class="primary" aria-disabled={isBusy || hasConflict || isUnchanged}>
           {draft.base.revision === 0 ? 'Create' : 'Save'}
         </button>
         {hasConflict && (
           <button
             type="button"
             class="danger"
-            onClick={({ currentTarget }) => currentTarget.form!.reportValidity() && run(overwrite)}
+            onClick={({ currentTarget }) =>
+              currentTarget.form!.reportValidity() && run(saving, askToOverwrite)
+            }
           >
             Overwrite…
           </button>
         )}
-        <button type="button" aria-disabled={edited === undefined} onClick={() => setDraft(undefined)}>
+        <button type="button" aria-disabled={edited === undefined} onClick={discard}>
           Discard edit
         </button>
         {!hasConflict && deleteButton}

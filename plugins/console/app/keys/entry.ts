@@ -3,12 +3,13 @@
  *
  * Someone else may change a key while the user is editing it, and the user's save must not overwrite that change. Each
  * key has a revision, a number that rises when the key is written. So every write and deletion here sends the revision
- * that the user has seen, and the server carries it out only if the key still has that revision.
+ * that the user has seen, and the server carries it out only if the key still has that revision. Only a user
+ * who insists after such a conflict writes without that condition.
  *
  * A plugin on the server can inspect values as they are read, and can refuse one by throwing. Such a key is returned
  * with the error in place of its value, so that the page can still show the other keys.
  */
-import { ApiError, call, hasCode } from '../shared/api.ts'
+import { ApiError, call, hasCode, mayBeApplied } from '../shared/api.ts'
 import { duration } from '../shared/format.ts'
 
 /** A key's state, as the page last saw it. */
@@ -31,6 +32,10 @@ const expiryOf = (ttl: number | null | undefined): number | undefined =>
 
 /** Formats the time until `expiresAt`. It shows at least one second, even if that time has passed. */
 export const timeLeft = (expiresAt: number): string => duration(Math.max(1000, expiresAt - Date.now()))
+
+/** Completes "The key …". */
+export const expiryText = (expiresAt: number | undefined): string =>
+  expiresAt === undefined ? 'does not expire' : `expires in ${timeLeft(expiresAt)}`
 
 /** The server's answer about one key. `ttl` is in seconds. */
 interface Found {
@@ -76,32 +81,66 @@ export async function readEntries(keys: readonly string[], signal: AbortSignal):
   }
 }
 
+/** What a save writes. */
+export interface Edit {
+  /** The new value as JSON text, which is sent unchanged. */
+  readonly json: string
+  /** The seconds until the key expires. With null it does not expire, and with `keep` its expiry stays as it is. */
+  readonly ttl: number | null | 'keep'
+  /** The time of expiry that results from `ttl`. */
+  readonly expiresAt: number | undefined
+}
+
+/** @param base the entry that the user has edited, or `ABSENT` for a new key. */
+export const editOf = (base: Entry, json: string, ttl: Edit['ttl']): Edit => ({
+  json,
+  ttl,
+  expiresAt: ttl === 'keep' ? base.expiresAt : expiryOf(ttl),
+})
+
+/** The page knows a time of expiry only roughly, because requests take time. */
+const EXPIRY_TOLERANCE_MS = 3000
+const READ_BACK_MS = 2000
+
+/** Whether the entry has the value and the expiry that the edit writes. */
+export const isResultOf = ({ json, expiresAt }: Edit, entry: Entry): boolean =>
+  JSON.stringify(entry.value) === JSON.stringify(JSON.parse(json)) &&
+  Math.abs((entry.expiresAt ?? 0) - (expiresAt ?? 0)) <= EXPIRY_TOLERANCE_MS
+
 /**
- * Saves a value, and resolves with the new entry. If the key has changed since `base` was read, it writes nothing and
- * resolves with undefined.
+ * Saves an edit, and resolves with the new entry. If the key does not have the revision `ifRevision`, it writes nothing
+ * and resolves with undefined. With null, any revision will do.
  *
- * @param base the entry that the user has edited, or `ABSENT` for a new key.
- * @param json the new value as JSON text, which is sent unchanged.
- * @param ttl the seconds until the key expires. With null it does not expire, and with `keep` it expires when it would
- *   have without this write.
+ * If the response is lost, the save may have been applied. A browser or a proxy may also repeat the request, which then
+ * conflicts with its own first attempt. In both cases this function reads the key, and succeeds if it finds the edit.
  */
 export async function writeEntry(
   key: string,
-  base: Entry,
-  json: string,
-  ttl: number | null | 'keep',
+  edit: Edit,
+  ifRevision: number | null,
 ): Promise<Entry | undefined> {
+  const findEdit = async (): Promise<Entry | undefined> => {
+    const [entry] = await readEntries([key], AbortSignal.timeout(READ_BACK_MS)).catch(() => [])
+    return entry !== undefined && entry.revision !== ifRevision && isResultOf(edit, entry) ? entry : undefined
+  }
   // The value is JSON text already, so the body is put together as text. `slice` drops the `{` of the other fields.
-  const fields = JSON.stringify({ key, ifRevision: base.revision, ttl }).slice(1)
-  const saved = await call<Found>('POST', 'console/save', { json: `{"value":${json},${fields}` })
-  if (saved.revision === undefined) return undefined
-  return { value: JSON.parse(json), revision: saved.revision, expiresAt: expiryOf(saved.ttl) }
+  const fields = JSON.stringify({ key, ifRevision, ttl: edit.ttl }).slice(1)
+  try {
+    const saved = await call<Found>('POST', 'console/save', { json: `{"value":${edit.json},${fields}` })
+    if (saved.revision === undefined) return await findEdit()
+    return { value: JSON.parse(edit.json), revision: saved.revision, expiresAt: expiryOf(saved.ttl) }
+  } catch (error) {
+    const entry = mayBeApplied(error) ? await findEdit() : undefined
+    if (entry === undefined) throw error
+    return entry
+  }
 }
 
-/** Deletes the key. If the key has changed since `base` was read, it deletes nothing and resolves with false. */
-export async function deleteEntry(key: string, base: Entry): Promise<boolean> {
+/** Deletes the key. Resolves with false if it does not have the revision `ifRevision`. With null, any will do. */
+export async function deleteEntry(key: string, ifRevision: number | null): Promise<boolean> {
   try {
-    await call('DELETE', 'kv', { query: { key }, headers: { 'if-match': `"${base.revision}"` } })
+    const headers: Record<string, string> = ifRevision === null ? {} : { 'if-match': `"${ifRevision}"` }
+    await call('DELETE', 'kv', { query: { key }, headers })
     return true
   } catch (error) {
     if (hasCode(error, 'CONDITION_FAILED')) return false

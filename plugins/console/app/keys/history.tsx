@@ -1,11 +1,11 @@
 /** The retained changes of a key: who made them, what they changed, and the way back. */
 import { Fragment, type VNode } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
+import { Overtaken, useAction } from '../shared/action.tsx'
 import { call } from '../shared/api.ts'
 import { Badge, Empty, Panel, Problem, Show, Time } from '../shared/components.tsx'
 import { confirm, notify } from '../shared/dialogs.tsx'
 import { duration, sentence } from '../shared/format.ts'
-import { useAction } from '../shared/hooks.ts'
 import { useTokenNames } from '../shared/token-names.ts'
 import { Difference } from './difference.tsx'
 import { type Entry, refusedValueOf } from './entry.ts'
@@ -148,7 +148,16 @@ export function History({ name, entry, mayRevert, onRevert }: HistoryProps): VNo
   const history = usePaced((signal) => loadHistory(name, wanted.current, signal), [name])
   useEffect(() => history.refresh(), [entry.revision])
   const names = useTokenNames(history.data?.changes.map(({ actor }) => actor))
-  const { run, error } = useAction()
+  const { run, error, anyway } = useAction()
+
+  async function write(revision: number, ifRevision?: number): Promise<void> {
+    const { ok } = await call<{ ok: boolean }>('POST', 'revert', {
+      body: { key: name, revision, ifRevision },
+    })
+    onRevert()
+    if (!ok) throw new Overtaken('reverted', 'Revert anyway', () => write(revision))
+    notify(`Reverted to revision ${revision}.`)
+  }
 
   async function revert({ revision, value, ttl }: Change): Promise<void> {
     const text = (
@@ -161,11 +170,7 @@ export function History({ name, entry, mayRevert, onRevert }: HistoryProps): VNo
       </div>
     )
     if (!(await confirm({ title: `Revert to revision ${revision}?`, text, action: 'Revert' }))) return
-    const body = { key: name, revision, ifRevision: entry.revision }
-    const { ok } = await call<{ ok: boolean }>('POST', 'revert', { body })
-    onRevert()
-    if (!ok) throw new Error('The key has changed meanwhile, and was not reverted.')
-    notify(`Reverted to revision ${revision}.`)
+    await write(revision, entry.revision)
   }
 
   function showOlder(): void {
@@ -176,6 +181,7 @@ export function History({ name, entry, mayRevert, onRevert }: HistoryProps): VNo
   return (
     <Panel title="History">
       <Problem error={error} />
+      {anyway && <div class="toolbar">{anyway}</div>}
       <Show of={history} what="the history">
         {({ changes, shown, oldest }) => (
           <div class="history">
@@ -194,7 +200,7 @@ export function History({ name, entry, mayRevert, onRevert }: HistoryProps): VNo
                         ? undoTarget(changes, entry)
                         : change
                   }
-                  onRevert={(target) => run(() => revert(target))}
+                  onRevert={(target) => run(`Reverting ${labelOf(name)}`, () => revert(target))}
                 />
               </Fragment>
             ))}

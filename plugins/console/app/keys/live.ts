@@ -16,8 +16,11 @@ import { hasCode } from '../shared/api.ts'
 import { type Loaded, useLoad, useWatch } from '../shared/hooks.ts'
 import { useStatus } from '../shared/status.ts'
 
-/** The pause after a successful load is `factor` times as long as the load took, but at least `minMs`. */
-const PAUSE = { minMs: 250, factor: 4 } as const
+/**
+ * The pause after a successful load is `factor` times as long as the load took, within these bounds. Without `maxMs`,
+ * one load that has waited 10 s for a stalled node would hide all changes for 40 s.
+ */
+const PAUSE = { minMs: 250, maxMs: 1000, factor: 4 } as const
 /** Above this rate, the feed closes its watch and polls. That costs less, because a watch carries every new value. */
 const MAX_CHANGES_PER_SECOND = 500
 
@@ -57,7 +60,8 @@ export function usePaced<T>(load: Load<T>, deps: readonly unknown[]): Paced<T> {
       pace.isPausing = false
       maybeReload()
     }
-    const pauseMs = (): number => Math.max(PAUSE.minMs, PAUSE.factor * (performance.now() - start))
+    const pauseMs = (): number =>
+      Math.min(PAUSE.maxMs, Math.max(PAUSE.minMs, PAUSE.factor * (performance.now() - start)))
     return load(signal).then(
       (data) => (setTimeout(resume, pauseMs()), data),
       (error: unknown) => {

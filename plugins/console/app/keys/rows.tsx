@@ -36,7 +36,7 @@ export async function loadPreviews(items: readonly ListedName[], signal: AbortSi
     }))
     return { byKey: new Map(previews.map((preview, at) => [keys[at]!, preview])) }
   } catch (error) {
-    if (!(error instanceof ApiError) || error.isTransient) throw error
+    if (!(error instanceof ApiError) || error.isTransient || error.code === 'PROXY') throw error
     return { byKey: new Map(), error }
   }
 }

@@ -5,6 +5,7 @@ import { type NameList, searchPattern } from '../../keys-api.ts'
 import { call } from '../shared/api.ts'
 import { Problem } from '../shared/components.tsx'
 import { count } from '../shared/format.ts'
+import { isTransient, RETRY_MS } from '../shared/hooks.ts'
 import { Pager } from '../shared/pager.tsx'
 import { useLive } from './live.ts'
 import { type ListProps, loadPreviews, PAGE_ITEMS, Rows } from './rows.tsx'
@@ -44,11 +45,14 @@ export function SearchResults({
     const update = (to: Progress): void =>
       setProgress((last) => (last === progress && !abort.signal.aborted ? to : last))
     const query = { prefix, search, after: next, limit: PAGE_ITEMS - items.length }
-    call<NameList>('GET', 'console/keys', { query, signal: abort.signal }).then(
-      (step) =>
-        update({ items: [...items, ...step.items], next: step.next, examined: examined + step.examined }),
-      (failure: Error) => update({ ...progress, isStopped: true, error: failure }),
-    )
+    const request = (): void =>
+      void call<NameList>('GET', 'console/keys', { query, signal: abort.signal }).then(
+        (step) =>
+          update({ items: [...items, ...step.items], next: step.next, examined: examined + step.examined }),
+        (failure: Error) => update({ ...progress, isStopped: !isTransient(failure), error: failure }),
+      )
+    if (error === undefined) request()
+    else setTimeout(request, RETRY_MS)
     return () => abort.abort()
   }, [progress])
 

@@ -1,10 +1,10 @@
 /** The switch of a key whose value is a boolean. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
+import { useAction } from '../shared/action.tsx'
 import { Problem } from '../shared/components.tsx'
 import { notify } from '../shared/dialogs.tsx'
-import { useAction } from '../shared/hooks.ts'
-import { type Entry, writeEntry } from './entry.ts'
+import { editOf, type Entry, writeEntry } from './entry.ts'
 import { labelOf } from './text.ts'
 
 interface SwitchProps {
@@ -23,7 +23,7 @@ export function Switch({ name, entry, isDisabled = false, onWrite }: SwitchProps
   const { run, isBusy, error } = useAction()
 
   async function flip(): Promise<void> {
-    const result = await writeEntry(name, shown, `${!isOn}`, 'keep')
+    const result = await writeEntry(name, editOf(shown, `${!isOn}`, 'keep'), shown.revision)
     setWritten(result)
     onWrite(result)
     notify(
@@ -40,7 +40,7 @@ export function Switch({ name, entry, isDisabled = false, onWrite }: SwitchProps
         aria-label={labelOf(name)}
         aria-checked={isOn}
         aria-disabled={isDisabled || isBusy}
-        onClick={() => isDisabled || run(flip)}
+        onClick={() => isDisabled || run(`Switching ${labelOf(name)}`, flip)}
       >
         <span aria-hidden="true">{`${isOn}`}</span>
       </button>

@@ -5,6 +5,7 @@ import { grantedWithin, type Permissions } from '../../keys-api.ts'
 import { Field, Panel, Problem, Show } from '../shared/components.tsx'
 import { useEscape } from '../shared/escape.ts'
 import { navigate, useRoute } from '../shared/route.ts'
+import { draftOf, useDraft } from './draft.ts'
 import { Editor } from './editor.tsx'
 import { ABSENT, type Entry, readEntries, timeLeft } from './entry.ts'
 import { History } from './history.tsx'
@@ -66,19 +67,32 @@ function NewKey({
   onClose,
   onCreate,
 }: DetailProps & { readonly onClose: () => void; readonly onCreate: (key: string) => void }): VNode {
-  const [name, setName] = useState(start)
-  useEscape(onClose, () => (name === start ? undefined : 'The name that you have typed is lost.'))
+  const [draft, setDraft] = useDraft(undefined)
+  const name = draft?.name ?? start
+  const discard = (): void => {
+    setDraft(undefined)
+    onClose()
+  }
+  useEscape(discard, () => draft && 'What you have entered for the new key is lost.')
+  // The key may be created after the user has gone elsewhere, and must not bring them back.
+  const input = useRef<HTMLInputElement>(null)
+  const onWrite = (entry: Entry | undefined): void => {
+    if (entry !== undefined && input.current !== null) onCreate(name)
+  }
   return (
     <Panel title="New key" actions={close}>
       <Field label="Key">
         <input
+          ref={input}
           class="mono"
           form="editor"
           required
           spellcheck={false}
           autocapitalize="off"
           value={name}
-          onInput={({ currentTarget }) => setName(currentTarget.value)}
+          onInput={({ currentTarget }) =>
+            setDraft({ ...(draft ?? draftOf(start, ABSENT)), name: currentTarget.value })
+          }
         />
       </Field>
       {labelOf(name) !== name && (
@@ -86,13 +100,7 @@ function NewKey({
           The exact name is <code>{labelOf(name)}</code>.
         </p>
       )}
-      <Editor
-        name={name}
-        isNew
-        entry={ABSENT}
-        permissions={permissions}
-        onWrite={(entry) => entry && onCreate(name)}
-      />
+      <Editor name={name} isNew entry={ABSENT} permissions={permissions} onWrite={onWrite} />
     </Panel>
   )
 }

@@ -51,6 +51,9 @@ export class ApiError extends Error {
 export const hasCode = (error: unknown, code: string): error is ApiError =>
   error instanceof ApiError && error.code === code
 
+export const mayBeApplied = (error: unknown): boolean =>
+  error instanceof ApiError && error.outcome === 'unknown'
+
 export type Params = Readonly<Record<string, string | number | boolean | undefined>>
 
 export interface RequestOptions {

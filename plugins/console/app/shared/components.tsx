@@ -89,7 +89,7 @@ export function NeedsPlugin({ name, children }: Parent & { readonly name: string
 export interface Column<Row> {
   readonly title: string
   readonly cell: (row: Row) => ComponentChildren
-  /** `number` aligns to the right; `wide` takes a whole line on a phone; `actions` has no visible title. */
+  /** `number` aligns to the right; `wide` takes two cells of a block; `actions` has no visible title. */
   readonly kind?: 'number' | 'wide' | 'actions'
 }
 
@@ -102,7 +102,7 @@ interface TableProps<Row> {
   readonly empty?: string
 }
 
-/** On a phone each row becomes a block of labelled cells. */
+/** On a phone or a tablet each row becomes a block of labelled cells. */
 export function Table<Row>({ label, columns, rows, rowKey, empty }: TableProps<Row>): VNode {
   if (empty !== undefined && rows.length === 0) return <Empty>{empty}</Empty>
   return (

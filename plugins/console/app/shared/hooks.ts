@@ -4,23 +4,21 @@
  *
  * - `useLoad` loads data, once or at intervals.
  * - `useWatch` follows a watch, a long-lived HTTP response in which the node streams changes of keys.
- * - `useAction` runs what the user has asked for, such as a save, and tracks whether it is busy or has failed.
  *
  * An error is transient if the same request may succeed later, for example when the node does not respond. While the
  * browser's tab is hidden, polling stops and watches are closed.
  */
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { ApiError, hasCode, lines } from './api.ts'
-import { notify } from './dialogs.tsx'
 import { PageState } from './state.ts'
 
-const RETRY_MS = 1000
+export const RETRY_MS = 1000
 
 /** Whether the tab is visible. `isVisible.use()` returns the value, and renders the component again when it changes. */
 const isVisible = new PageState(!document.hidden)
 document.addEventListener('visibilitychange', () => isVisible.set(!document.hidden))
 
-const isTransient = (error: unknown): boolean => error instanceof ApiError && error.isTransient
+export const isTransient = (error: unknown): boolean => error instanceof ApiError && error.isTransient
 
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
@@ -73,7 +71,8 @@ export function useLoad<T>(
           })
           // Do not repeat a forbidden request, because the node writes each refusal to its audit log.
           if (hasCode(error, 'FORBIDDEN')) return
-          if (isTransient(error)) waitMs = RETRY_MS
+          // While the node is down, a proxy can answer with any error.
+          if (isTransient(error) || hasCode(error, 'PROXY')) waitMs = RETRY_MS
         }
         if (waitMs === undefined || isPaused) return
         await sleep(waitMs)
@@ -144,33 +143,4 @@ function isFinal(failure: unknown, hasServed: boolean): boolean {
   if (isTransient(failure)) return false
   const isFromNode = failure instanceof ApiError && failure.code !== 'PROXY' && /^[A-Z_]+$/.test(failure.code)
   return isFromNode || !hasServed
-}
-
-export interface Action {
-  /** Starts `work`, unless the previous work is still in progress. So a double click does not send two requests. */
-  readonly run: (work: () => Promise<unknown>) => void
-  readonly isBusy: boolean
-  /** The error of the last work. */
-  readonly error: Error | undefined
-}
-
-export function useAction(): Action {
-  const [state, setState] = useState<{ isBusy: boolean; error?: Error }>({ isBusy: false })
-  const isRunning = useRef(false)
-  const run = (work: () => Promise<unknown>): void => {
-    if (isRunning.current) return
-    isRunning.current = true
-    setState({ isBusy: true })
-    work()
-      .finally(() => (isRunning.current = false))
-      .then(
-        () => setState({ isBusy: false }),
-        (error: Error) => {
-          // Clear the page's notice. If it reported an earlier success, the user would think that this work succeeded.
-          notify('')
-          setState({ isBusy: false, error })
-        },
-      )
-  }
-  return { run, isBusy: state.isBusy, error: state.error }
 }

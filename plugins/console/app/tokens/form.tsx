@@ -1,10 +1,11 @@
 /** The form for a new token. */
 import type { VNode } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { useAction } from '../shared/action.tsx'
 import { call } from '../shared/api.ts'
 import { Field, Panel, Problem, Show } from '../shared/components.tsx'
 import { useEscape } from '../shared/escape.ts'
-import { useAction, useLoad } from '../shared/hooks.ts'
+import { useLoad } from '../shared/hooks.ts'
 import { GrantText, type Role, type TokenWithSecret } from './permissions.tsx'
 import { showSecret } from './secret.tsx'
 
@@ -104,7 +105,7 @@ export function NewToken({ onAttempt, onClose }: FormProps): VNode {
   })
   const submit = (event: Event): void => {
     event.preventDefault()
-    run(async () => {
+    run('Creating a token', async () => {
       const body = bodyOf(new FormData(form.current!), rows)
       showSecret(await call<TokenWithSecret>('POST', 'tokens', { body }).finally(onAttempt))
       onClose()

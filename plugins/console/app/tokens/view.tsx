@@ -1,10 +1,11 @@
 /** The tokens of the cluster: list, create, rotate and revoke. */
 import type { VNode } from 'preact'
 import { useMemo, useRef, useState } from 'preact/hooks'
+import { useAction } from '../shared/action.tsx'
 import { call } from '../shared/api.ts'
 import { Badge, type Column, Empty, Panel, Problem, Show, Table, Time } from '../shared/components.tsx'
 import { count } from '../shared/format.ts'
-import { useAction, useLoad } from '../shared/hooks.ts'
+import { useLoad } from '../shared/hooks.ts'
 import { Pager } from '../shared/pager.tsx'
 import { idIn, isOwn, revoke, rotate } from './actions.tsx'
 import { NewToken } from './form.tsx'
@@ -103,10 +104,16 @@ export function TokensView(): VNode {
       kind: 'actions',
       cell: (token) => (
         <>
-          <button aria-disabled={isBusy} onClick={() => run(() => rotate(token, list.reload))}>
+          <button
+            aria-disabled={isBusy}
+            onClick={() => run(`Rotating ${token.name}`, () => rotate(token, list.reload))}
+          >
             Rotate…
           </button>{' '}
-          <button aria-disabled={isBusy} onClick={() => run(() => revoke(token, list.reload))}>
+          <button
+            aria-disabled={isBusy}
+            onClick={() => run(`Revoking ${token.name}`, () => revoke(token, list.reload))}
+          >
             Revoke…
           </button>
         </>

@@ -97,6 +97,8 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
     t.diagnostic(`both pages show the killed leader after ${Math.round(performance.now() - killedAtMs)} ms`)
     assert.doesNotMatch(await facts(other).innerText(), new RegExp(name))
     await shows(own.getByRole('alert'), `Disconnected. ${name} does not respond`)
+    const link = own.getByRole('alert').getByRole('link', { name: follower.name })
+    assert.equal(await link.getAttribute('href'), `${follower.url}/console#/cluster`)
     await shows(facts(own), 'Leader unknown')
     await shows(facts(other), /Leader n\d Responding 2 of 3/)
     await checkAppearance(own, 'disconnected')
@@ -140,7 +142,7 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
     },
   )
 
-  await suite.test("shows each member's own plugins, as text, or that they are unknown", async (t) => {
+  await suite.test("shows each member's own plugins, as text", async (t) => {
     const cluster = await localCluster(t, ['n1', 'n2', 'n3'], STEADY_LEADER)
     const [first, , third] = await Promise.all([
       cluster.start('n1', { plugins: { console: true, http: { port: 0 } } }),
@@ -157,15 +159,12 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
     await shows(pluginsOf('n3'), /^–$/)
     await checkAppearance(page, 'plugins')
 
-    let plugins: string[] | undefined = ['<b>bold</b>']
+    const plugins = ['<b>bold</b>']
     const state = Object.getOwnPropertyDescriptor(MemberQueries.prototype, 'state')!
     t.mock.getter(MemberQueries.prototype, 'state', function (this: MemberQueries) {
       return { ...(state.get!.call(this) as MemberQueries['state']), plugins }
     })
     await shows(pluginsOf('n2'), '<b>bold</b>')
-    // Like a member of a build that does not report its plugins.
-    plugins = undefined
-    await shows(pluginsOf('n2'), 'not reported by this version')
   })
 
   await suite.test('shows the zones, and the step by which the autopilot has replaced a voter', async (t) => {

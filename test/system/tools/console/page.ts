@@ -9,6 +9,7 @@ import { until } from '../../../support/until.ts'
 
 const DEADLINE_MS = 60_000
 const DESKTOP = { width: 1280, height: 800 }
+const TABLET = { width: 768, height: 800 }
 const PHONE = { width: 390, height: 800 }
 const MAX_TAB_STOPS = 400
 
@@ -125,6 +126,30 @@ const VIOLATIONS = `axe.run({ preload: false, resultTypes: ['violations'] }).the
     .flatMap(({ id, nodes }) => nodes.map(({ html, failureSummary }) => [id, html, failureSummary].join(': '))))`
 
 const OVERFLOW = 'document.documentElement.scrollWidth - document.documentElement.clientWidth'
+
+/** The short words in tables that run over more than one line. */
+const BROKEN_WORDS = `[...document.querySelectorAll('td, td *')].flatMap((element) => [...element.childNodes])
+  .filter((node) => node instanceof Text)
+  .flatMap((node) => [...node.data.matchAll(/\\b\\w{2,12}\\b/g)].filter(({ 0: word, index }) => {
+    const range = new Range()
+    range.setStart(node, index)
+    range.setEnd(node, index + word.length)
+    return range.getClientRects().length > 1
+  }).map(([word]) => word))`
+
+/** Checks that the page fits a tablet, and that its tables break no word there. */
+export async function checkTablet(page: Page, name: string): Promise<void> {
+  const dir = process.env['SCREENSHOTS']
+  await page.setViewportSize(TABLET)
+  if (dir)
+    await page.screenshot({
+      path: join(dir, `${name}-${TABLET.width}.png`),
+      fullPage: true,
+      caret: 'initial',
+    })
+  assert.deepEqual([await page.evaluate(OVERFLOW), await page.evaluate(BROKEN_WORDS)], [0, []], name)
+  await page.setViewportSize(DESKTOP)
+}
 
 /**
  * Checks the page as it is now, in light and dark and at the width of a desktop and of a phone: it does not scroll

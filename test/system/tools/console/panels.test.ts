@@ -11,7 +11,16 @@ import type { ScheduledRun } from '../../../../plugins/coordination/schedules/ty
 import { memoryNode, temporary } from '../../../support/node.ts'
 import { until } from '../../../support/until.ts'
 import { ADMIN, AUDIT_LOG, consoleCluster } from './nodes.ts'
-import { checkAppearance, consoleBrowser, MANY_SUBTESTS, press, shows, signIn, typeInto } from './page.ts'
+import {
+  checkAppearance,
+  checkTablet,
+  consoleBrowser,
+  MANY_SUBTESTS,
+  press,
+  shows,
+  signIn,
+  typeInto,
+} from './page.ts'
 import { belowPath } from '../nginx.ts'
 
 const MARKUP = '<img src=x onerror=alert(1)>'
@@ -64,6 +73,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await shows(services, /mail mail-1:25 \d+ min/)
     await hasRows(services, 2)
     await checkAppearance(page, 'locks')
+    await checkTablet(page, 'locks')
 
     await press(button(locks, 'Release…').first())
     await shows(dialog, 'Release billing/run?')
@@ -125,6 +135,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await shows(row(MARKUP), `failed ${MARKUP} ${hostname()}`)
     await shows(row('report'), /^report .* UTC \d{4}-\S+ \S+ UTC\+9 [\d.]+ m?s ok .* \d+ ok Run now… Pause$/)
     await checkAppearance(page, 'schedules')
+    await checkTablet(page, 'schedules')
     // The fake clock cannot cancel the real timer of an earlier message, which would then remove a later message.
     await shows(page.locator('.toast'), /^$/)
     await page.clock.setFixedTime(Date.now() + 3_600_000)
@@ -157,15 +168,15 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await shows(rows(page), /attempt 2 [\d.]+ m?s interrupted .* 1 failed, 1 interrupted/)
   })
 
-  await suite.test('missed times are shown, and a node of the version before gets no buttons', async (t) => {
+  await suite.test('missed times are shown', async (t) => {
     const last = { plannedMs: 0, startedMs: 0, host: 'web-1', pid: 7, outcome: 'lost' }
-    const older = { name: 'old', cron: '@daily', timeZone: 'UTC', nextMs: null, last, waiting: 0, counts: {} }
-    const newer = { ...older, name: 'new', isPaused: false, lastMissedMs: 0, counts: { missed: 2 } }
-    await page.route('**/api/v1/schedules?*', (route) => route.fulfill({ json: { data: [newer, older] } }))
+    const schedule = { name: 'late', cron: '@daily', timeZone: 'UTC', nextMs: null, last, waiting: 0 }
+    const data = [{ ...schedule, isPaused: false, lastMissedMs: 0, counts: { missed: 2 } }]
+    await page.route('**/api/v1/schedules?*', (route) => route.fulfill({ json: { data } }))
     t.after(() => page.unrouteAll())
     await page.getByRole('searchbox').fill('')
     await shows(rows(page).first(), '2 missed last missed 1970-01-01 09:00:00 UTC+9 Run now… Pause')
-    await shows(rows(page).last(), /^old @daily UTC 1970-01-01 09:00:00 UTC\+9 lost web-1, pid 7 none$/)
+    await shows(rows(page), /^late @daily UTC 1970-01-01 09:00:00 UTC\+9 lost web-1, pid 7 none /)
   })
 
   await suite.test('the counter of a rate limit is found and reset', async () => {
@@ -364,6 +375,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await press(rows(page).first().getByRole('link', { name: 'billing' }))
     await shows(rows(page), /^(?!.*bootstrap).*locks\.release.* billing FORBIDDEN/)
     await checkAppearance(page, 'audit')
+    await checkTablet(page, 'audit')
     await search('Operation', 'put')
     await hasRows(page, 1)
     // The test fails at its end if this search is sent, with the secret in its URL.
@@ -480,6 +492,7 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     assert.deepEqual([roles, grants], [['flags'], [{ prefix: MARKUP, permissions: ['delete'] }]])
     assert.ok(expiresIn! > 80_000 && expiresIn! <= 86_400, String(expiresIn))
     await checkAppearance(page, 'tokens')
+    await checkTablet(page, 'tokens')
 
     await ask(page, 'deploy', 'Rotate…')
     await dialog.getByLabel('The old secret ends').selectOption('in 1 hour')

@@ -1,0 +1,305 @@
+/** The console tells the truth when other writers, lost responses, outages or a hasty user get in an action's way. */
+import assert from 'node:assert/strict'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import type { Locator, Page, Route } from 'playwright-core'
+import { launch, startNode } from '../../../support/cli/command.ts'
+import { memoryNode, temporary } from '../../../support/node.ts'
+import { freePorts } from '../../../support/ports.ts'
+import { until } from '../../../support/until.ts'
+import { AUDIT_LOG } from './nodes.ts'
+import { consoleBrowser, MANY_SUBTESTS, shows, signIn } from './page.ts'
+
+const SAVE = '**/console/save'
+const API = '**/api/v1/**'
+
+const button = (within: Page | Locator, name: string): Locator =>
+  within.getByRole('button', { name, exact: true })
+
+test("the console's actions", MANY_SUBTESTS, async (suite) => {
+  const plugins = {
+    console: true,
+    http: { port: 0 },
+    auth: { embedded: 'trusted' },
+    coordination: true,
+    backup: { dir: await temporary(suite) },
+    'audit-log': AUDIT_LOG,
+  } as const
+  const [db, open] = await Promise.all([memoryNode(suite, { plugins }), consoleBrowser(suite)])
+  const url = db.plugin('http').url!
+  const { token } = await db.tokens.create({ name: 'operator', roles: ['admin'] })
+  const page = await open(suite, { url, token, view: 'keys' })
+  suite.afterEach(() => page.unrouteAll())
+  const [main, dialog, alert] = [page.getByRole('main'), page.getByRole('dialog'), page.getByRole('alert')]
+  const [toast, rows] = [page.locator('.toast'), page.locator('tbody tr')]
+  const value = page.getByRole('textbox', { name: 'Value' })
+  const name = page.getByRole('textbox', { name: 'Key', exact: true })
+
+  const click = (label: string): Promise<void> => button(page, label).click()
+  const visit = (view: string): Promise<unknown> => page.evaluate(`location.hash = '#/${view}'`)
+  const holds = (text: string): Promise<unknown> =>
+    until(`the editor holds ${text}`, async () => (await value.inputValue()) === text)
+  const openKey = async (key: string): Promise<void> => {
+    await visit(`keys?prefix=none&key=${key}`)
+    await page.getByRole('region', { name: key, exact: true }).getByRole('textbox').waitFor()
+  }
+  const isSaved = async (key: string, expected: string): Promise<void> => {
+    await until(`${key} is ${expected}`, async () => (await db.get(key)) === expected)
+    await shows(toast, `Saved as revision ${(await db.getEntry(key))!.revision}.`)
+  }
+  /** Resolves, once `start` has caused the request, with the means to answer it. */
+  const held = async (path: string, start: () => Promise<unknown>): Promise<Route> => {
+    const { promise, resolve } = Promise.withResolvers<Route>()
+    await page.route(path, resolve, { times: 1 })
+    await start()
+    return promise
+  }
+
+  await suite.test('an overwrite gives the key the expiry that the form showed', async () => {
+    for (const [key, before, meanwhile, text] of [
+      ['permanent', undefined, 600, 'Afterwards the key does not expire. At present it expires in'],
+      ['expiring', 36_000, undefined, 'Afterwards the key expires in 10 h. At present it does not expire.'],
+    ] as const) {
+      await db.put(key, 'old', { ttl: before })
+      await openKey(key)
+      await value.fill('mine')
+      await db.put(key, 'theirs', { ttl: meanwhile })
+      await click('Overwrite…')
+      await shows(page.locator('select').last().locator(':checked'), before ? 'As before' : 'Never')
+      await shows(dialog, text)
+      await click('Overwrite')
+      await isSaved(key, 'mine')
+    }
+    assert.equal(await db.ttl('permanent'), null)
+    assert.equal(Math.round((await db.ttl('expiring'))! / 3600), 10)
+
+    await openKey('permanent')
+    await value.fill('again')
+    await db.touch('permanent', 600)
+    await click('Overwrite…')
+    await click('Overwrite')
+    await isSaved('permanent', 'again')
+    assert.equal(await db.ttl('permanent'), null)
+  })
+
+  await suite.test('one slow load does not hide later changes', async () => {
+    await db.put('stalled', 'first')
+    await openKey('stalled')
+    const load = await held('**/kv/bulk/get', () => db.put('stalled', 'second'))
+    // For the page, the node takes an hour to answer.
+    await page.evaluate(
+      '{ const now = performance.now.bind(performance); performance.now = () => now() + 3_600_000 }',
+    )
+    await load.continue()
+    await holds('second')
+    await db.put('stalled', 'third')
+    await holds('third')
+  })
+
+  await suite.test('the draft of a new key is kept or discarded as a whole', async () => {
+    const draft = async (key: string): Promise<void> => {
+      await name.fill(key)
+      await value.fill('typed')
+    }
+    await visit('keys?prefix=flags/&new=true')
+    await draft('flags/dropped')
+    await click('Discard edit')
+    assert.deepEqual([await name.inputValue(), await value.inputValue()], ['flags/', ''])
+    await draft('flags/dropped')
+    await page.keyboard.press('Escape')
+    await click('Discard')
+    await name.waitFor({ state: 'detached' })
+    await click('New key')
+    assert.deepEqual([await name.inputValue(), await value.inputValue()], ['flags/', ''])
+
+    await draft('flags/kept')
+    await visit('locks')
+    await shows(main, 'No locks are held.')
+    await page.goBack()
+    const save = await held(SAVE, () => click('Create'))
+    await visit('locks')
+    await shows(main, 'No locks are held.')
+    await save.continue()
+    await isSaved('flags/kept', 'typed')
+    assert.match(page.url(), /#\/locks$/)
+  })
+
+  await suite.test('a key that keeps changing can be overwritten, reverted and deleted anyway', async () => {
+    const { revision } = await db.put('busy', 'first')
+    await openKey('busy')
+    await value.fill('mine')
+    await db.put('busy', 'theirs')
+    for (const [start, action, expected] of [
+      ['Overwrite…', 'Overwrite', 'mine'],
+      [`Revert to revision ${revision}…`, 'Revert', 'first'],
+      ['Delete…', 'Delete', undefined],
+    ] as const) {
+      if (action === 'Revert') await page.locator('summary', { hasText: `Revision ${revision} ` }).click()
+      await click(start)
+      await dialog.waitFor()
+      await db.put('busy', 'during the question')
+      await click(action)
+      await shows(alert, 'The key has changed meanwhile')
+      assert.equal(await db.get('busy'), 'during the question')
+      await db.put('busy', 'after the question')
+      await click(`${action} anyway`)
+      await until(`the key is ${expected}`, async () => (await db.get('busy')) === expected)
+      await shows(alert, /^$/)
+    }
+  })
+
+  await suite.test('a double click writes once, even if the node answers between the clicks', async (t) => {
+    await page.evaluate(`{
+      const send = fetch
+      globalThis.writes = 0
+      globalThis.fetch = (url, init) => (/save|pause|resume/.test(url.pathname) && writes++, send(url, init))
+    }`)
+    const twice = async (target: Locator, isDone: () => Promise<unknown>): Promise<void> => {
+      await target.click()
+      await isDone()
+      await target.hover()
+      await page.mouse.down({ clickCount: 2 })
+      await page.mouse.up({ clickCount: 2 })
+      assert.equal(await page.evaluate('writes--'), 1)
+    }
+    await db.put('clicked', false)
+    await openKey('clicked')
+    await twice(page.getByRole('switch'), () =>
+      page.getByRole('switch', { checked: true, disabled: false }).waitFor(),
+    )
+    await value.fill('"once"')
+    await twice(button(page, 'Save'), () => isSaved('clicked', 'once'))
+    await page.keyboard.press('Enter')
+    assert.equal(await page.evaluate('writes'), 0)
+    const schedule = await db.schedule('yearly', '0 0 1 1 *', () => {})
+    t.after(() => schedule.close())
+    await visit('schedules')
+    await twice(page.getByRole('button', { name: /Pause|Resume/ }), () =>
+      page.getByRole('button', { name: 'Resume', disabled: false }).waitFor(),
+    )
+  })
+
+  await suite.test('a save whose response is lost is recognized, at once or after the outage', async () => {
+    await visit('keys?new=true')
+    await name.fill('lost')
+    await value.fill('created')
+    let save = await held(SAVE, () => click('Create'))
+    await save.fetch()
+    await save.abort()
+    await isSaved('lost', 'created')
+
+    await shows(main, 'Revision')
+    await value.fill('repeated')
+    save = await held(SAVE, () => click('Save'))
+    await save.fetch()
+    await save.continue()
+    await isSaved('lost', 'repeated')
+
+    await value.fill('late')
+    save = await held(SAVE, () => click('Save'))
+    await page.route(API, (route) => route.abort())
+    await save.fetch()
+    await save.abort()
+    await shows(alert, 'it may have been applied')
+    await page.unrouteAll()
+    await isSaved('lost', 'late')
+    await shows(page.locator('.notice'), /^$/)
+  })
+
+  await suite.test('the errors of an outage end with it', async () => {
+    await openKey('lost')
+    await value.fill('never sent')
+    await page.route(API, (route) => route.abort())
+    await click('Save')
+    await page.getByLabel('Prefix').fill('lo')
+    await page.getByLabel('Search').fill('st')
+    await shows(page.locator('form').getByRole('alert'), 'The node does not respond.')
+    await page.waitForURL(/search=st/)
+    await shows(page.getByRole('group', { name: 'List' }), 'The node does not respond.')
+    await page.unrouteAll()
+    await shows(alert, /^$/)
+    await shows(main, /Saving lost was interrupted, and may have been applied\..* contains "st"/)
+    await click('Save')
+    await isSaved('lost', 'never sent')
+    await shows(page.locator('.notice'), /^$/)
+  })
+
+  await suite.test('an action that fails after a change of the view is reported there', async () => {
+    const { id } = await db.tokens.create({ name: 'deploy', roles: ['viewer'] })
+    await visit('tokens')
+    await button(rows.filter({ hasText: 'deploy' }), 'Revoke…').click()
+    const revocation = await held(`**/tokens/${id}`, () => click('Revoke'))
+    await visit('locks')
+    await shows(main, 'No locks are held.')
+    await revocation.fulfill({
+      status: 507,
+      json: { error: { code: 'STORAGE_FULL', message: 'the disk is full' } },
+    })
+    await shows(alert, 'Revoking deploy has failed. The disk is full.')
+    await visit('schedules')
+    await click('Dismiss')
+    await shows(alert, /^$/)
+  })
+
+  await suite.test(
+    'the preview of a restore names a prefix without keys, and resumed schedules',
+    async (t) => {
+      const schedule = await db.schedule('invoices', '0 0 1 1 *', () => {})
+      t.after(() => schedule.close())
+      await db.backup.create()
+      await db.schedules.pause({ name: 'invoices' })
+      await visit('backups')
+      await click('Restore…')
+      await shows(dialog, 'These paused schedules are resumed: invoices.')
+      await click('Cancel')
+      await page.getByLabel('Restore only').fill('flgas/')
+      await click('Restore…')
+      await shows(dialog, 'No key would change. Neither the backup nor the store has a key with this prefix.')
+      await click('Restore')
+      await shows(toast, 'The restore has changed no key.')
+
+      // To leave the view ends the preview, which is no failure.
+      await held('**/restore', () => click('Restore…'))
+      await visit('audit?key=flgas/')
+      await shows(rows.first(), /backup\.restore concord_backup\S+ prefix flgas\/ operator ok/)
+      await shows(rows.last(), /backup\.restore preview concord_backup\S+ prefix flgas\/ /)
+      assert.equal(await page.locator('.notice').count(), 0)
+    },
+  )
+
+  await suite.test('the audit log shows as a change of a key only what has changed it', async () => {
+    await db.putMany(['named', 'other'].map((key) => ({ key, value: 1 })))
+    await db.delete('named')
+    await db.deleteMany(['named', 'other'])
+    await db.deleteMany(['named'])
+    await visit('audit?key=named')
+    await shows(rows.first(), /deleteMany named via application ok changed nothing$/)
+    await shows(rows.nth(1), / delete named via application ok \d+$/)
+  })
+
+  await suite.test('a token that may read nothing is signed out when it is revoked', async () => {
+    const writer = await db.tokens.create({
+      name: 'writer',
+      grants: [{ prefix: 'in/', permissions: ['write'] }],
+    })
+    await click('Sign out')
+    await signIn(page, writer.token)
+    await shows(main, 'Only a token with the permission admin')
+    await db.tokens.revoke({ id: writer.id })
+    await shows(alert, 'The token was refused.')
+  })
+
+  await suite.test('the command on the sign-in page gives a token that signs in', async (t) => {
+    const [cwd, [port]] = await Promise.all([temporary(t), freePorts(1)])
+    const config = { storage: { dir: './data' }, plugins: { console: true, auth: true, http: { port } } }
+    await writeFile(join(cwd, 'concord.config.json'), JSON.stringify(config))
+    await startNode(t, cwd)
+    const first = await open(t, { url: `http://127.0.0.1:${port}` })
+    const [command, ...args] = (await first.locator('.sign-in code').innerText()).split(' ')
+    assert.equal(command, 'concord')
+    const { stdout, stderr, code } = await launch(t, args, { cwd }).ended
+    assert.equal(code, 0, stderr)
+    await signIn(first, /sk_concord_[\w.-]+/.exec(stdout)![0])
+  })
+})
