@@ -3,6 +3,7 @@
  * has all known writes. If there is no backup, it starts empty. It waits whenever the files show that either could lose
  * writes. decide.ts explains the terms.
  */
+import { inShell } from '../../../core/base/hints.ts'
 import { nameOf } from '../catalogue.ts'
 import type { Point } from '../format/header.ts'
 import { wait } from './decisions.ts'
@@ -53,11 +54,11 @@ function obstacleToEmptyStart(history: History): string | undefined {
 
   const unnamed = history.backups.find(({ clusterName }) => clusterName === undefined)
   if (unnamed !== undefined)
-    return `${unnamed.name} is of an earlier version, and does not name its cluster. If it is of this one, start empty, and run \`npx --no-install concord-kv backup restore ${unnamed.name}\``
+    return `${unnamed.name} is of an earlier version, and does not name its cluster. If it is of this one, start empty, and run \`npx --no-install concord-kv backup restore ${inShell(unnamed.name)}\``
 
   const [upload] = history.uploads.toSorted((a, b) => b.createdMs - a.createdMs)
   if (upload !== undefined)
-    return `${upload.name} was uploaded, and no cluster of this name has made a backup here. To use it, start empty, and run \`npx --no-install concord-kv backup restore ${upload.name}\``
+    return `${upload.name} was uploaded, and no cluster of this name has made a backup here. To use it, start empty, and run \`npx --no-install concord-kv backup restore ${inShell(upload.name)}\``
 
   return lossText(lostEnds(history).filter(hasLastBackup), recordsOfLostBackup(history))
 }
