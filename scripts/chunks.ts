@@ -15,6 +15,8 @@ const inPlace = (source: string): Chunk => ({ file: source.replace(/\.ts$/, ''),
 
 /** Lowest first. What is in none of them, such as plugins and commands, esbuild splits by the entries that need it. */
 export const CHUNKS: readonly Chunk[] = [
+  // The audit log's thread needs this helper, and no other.
+  named('ages', 'engine/helpers/ages.ts'),
   named(
     'base',
     'core/base/',

@@ -10,23 +10,25 @@ import { join } from 'node:path'
 export interface LogFile {
   readonly name: string
   readonly path: string
-  /** UTC date, such as `2026-01-31`. */
+  /**
+   * UTC date, such as `2026-01-31`. No entry of the file is later. But its entries may be much earlier: names never go
+   * back, so after a wrong date the files are named after that date.
+   */
   readonly day: string
   /** Number of the file within its day, from 1. */
   readonly number: number
 }
 
 const NAME = /^audit_(\d{4}-\d{2}-\d{2})(?:_(\d{1,9}))?\.jsonl$/
-const DAY_MS = 86_400_000
+export const DAY_MS = 86_400_000
 
 export const dayOf = (ms: number): string => new Date(ms).toISOString().slice(0, 10)
 
+/** Start of the day of this time, in milliseconds since 1970. */
+export const dayStartOf = (ms: number): number => Math.floor(ms / DAY_MS) * DAY_MS
+
 /** Start of the next day, in milliseconds since 1970. */
 export const endOf = (day: string): number => Date.parse(day) + DAY_MS
-
-/** The oldest day within the retention period: files of earlier days may be removed. */
-export const oldestKept = (nowMs: number, retentionDays: number): string =>
-  dayOf(nowMs - retentionDays * DAY_MS)
 
 export function fileOf(dir: string, day: string, number: number): LogFile {
   const name = `audit_${day}${number === 1 ? '' : `_${number}`}.jsonl`

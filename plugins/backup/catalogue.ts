@@ -11,6 +11,7 @@
  */
 import { createHash } from 'node:crypto'
 import { pauseJob } from '../../core/base/pause-job.ts'
+import { plausibleTimes } from '../../engine/helpers/ages.ts'
 import { isDesktopFile } from '../../engine/helpers/desktop-files.ts'
 import { type Clock, ConcordError, abridge, quote } from '../../engine/plugin.ts'
 import { usersKeys } from './format/contents.ts'
@@ -78,6 +79,32 @@ export interface Listed {
   readonly header?: Pick<Header, 'isLast' | 'isRecent' | 'clusterTime'>
 }
 
+export interface Dated extends Listed {
+  /** When the backup was made, in ms since 1970 UTC. It differs from `info.createdAt` if that is evidently wrong. */
+  readonly plausibleMs: number
+}
+
+/**
+ * Sorts backups, the newest first. A backup's date may come from a wrong clock. So the backups of one cluster are
+ * ordered by the cluster's own clock, which never goes back, and their dates are corrected to fit that order.
+ */
+function newestFirst(backups: readonly Listed[], nowMs: number): Dated[] {
+  const createdMs = ({ info }: Listed): number => Date.parse(info.createdAt)
+  const byDate = backups.toSorted((a, b) => createdMs(a) - createdMs(b))
+  const byCluster = Map.groupBy(byDate, ({ info }) => info.cluster ?? info.name)
+  const dated = [...byCluster.values()].flatMap((group) => {
+    group.sort((a, b) => a.header!.clusterTime - b.header!.clusterTime || a.info.revision! - b.info.revision!)
+    const timesMs = plausibleTimes(group.map(createdMs), nowMs)
+    // No more time lies between two backups than the cluster's clock has counted, even if the date has jumped.
+    for (let at = group.length - 2; at >= 0; at--) {
+      const elapsedMs = group[at + 1]!.header!.clusterTime - group[at]!.header!.clusterTime
+      timesMs[at] = Math.max(timesMs[at]!, timesMs[at + 1]! - elapsedMs)
+    }
+    return group.map((listed, at) => ({ ...listed, plausibleMs: timesMs[at]! }))
+  })
+  return dated.sort((a, b) => a.plausibleMs - b.plausibleMs).reverse()
+}
+
 /** Identifies a file for caching. The id changes if the file is replaced by one with another time or size. */
 export const idOf = ({ modifiedMs, sizeBytes, name }: KeptFile): string =>
   `${modifiedMs}/${sizeBytes}/${name}`
@@ -102,7 +129,7 @@ export class Catalogue {
   }
 
   /** Lists the backups, the newest first. A backup that is damaged or unreadable is listed with its problem. */
-  async list(): Promise<Listed[]> {
+  async list(): Promise<Dated[]> {
     const listing = await this.#place.list()
     const wasUploaded = uploadsIn(listing)
     const files = listing.filter(({ name }) => isBackupName(name))
@@ -113,9 +140,11 @@ export class Catalogue {
     const sound = backups.filter(({ info }) => info.problem === null)
     this.#known = new Map(sound.map((listed) => [idOf(listed.file), listed]))
     this.verdicts.keepOnly(files)
-    return (await this.#withoutDeleted(backups))
-      .map((listed) => ({ ...this.#withVerdict(listed), isUploaded: wasUploaded(listed.file) }))
-      .toSorted((a, b) => Date.parse(b.info.createdAt) - Date.parse(a.info.createdAt))
+    const present = (await this.#withoutDeleted(backups)).map((listed) => ({
+      ...this.#withVerdict(listed),
+      isUploaded: wasUploaded(listed.file),
+    }))
+    return newestFirst(present, this.#clock.wallMs())
   }
 
   /**
@@ -186,8 +215,7 @@ export async function mustFind(place: BackupPlace, name: string): Promise<KeptFi
       details: { isNodeFine: true },
     })
   if (backupFile !== undefined) return backupFile
-  const [newest] = files.toSorted((a, b) => b.modifiedMs - a.modifiedMs)
-  const hint = newest === undefined ? 'there is none' : `the newest is ${newest.name}`
+  const hint = files.length === 0 ? 'there is none' : '`npx --no-install concord-kv backup list` shows them'
   // If the name looks like a path or a renamed backup, the user probably means a file on their own machine.
   const isFile = /[/\\]/.test(name) || (name.endsWith(SUFFIX) && !name.startsWith(NAME_PREFIX))
   const upload = isFile

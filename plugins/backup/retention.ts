@@ -7,13 +7,17 @@
  * was read and found intact. For example, if `keepCount` is 2 and the newest of five backups is damaged, the newest
  * three stay. A successful verification is remembered for a week (`VERIFIED_MS`).
  *
+ * A wrong date must not make backups look old. So the rules use the dates that the catalogue has corrected, and a jump
+ * of the date adds nothing to an age (see ages.ts).
+ *
  * A "run" applies the rules once. A scheduled run is the one that follows a scheduled backup.
  *
  * The rules do not count "recent" backups, which the option `afterChangeMs` makes after keys have changed. The node
  * that makes those normally deletes them too.
  */
+import { provenAges } from '../../engine/helpers/ages.ts'
 import { type Clock, ConcordError } from '../../engine/plugin.ts'
-import { type Catalogue, type Listed, nameOf, recentNameOf } from './catalogue.ts'
+import { type Catalogue, type Dated, type Listed, nameOf, recentNameOf } from './catalogue.ts'
 import type { BackupReport } from './methods.ts'
 import { DEFAULT_RETENTION } from './options.ts'
 import type { BackupPlace, KeptFile } from './targets/place.ts'
@@ -63,11 +67,25 @@ const ordersOf = <T extends DatedBackup>(backups: readonly T[]): T[][] => [
   backups.toSorted((a, b) => b.revision - a.revision),
 ]
 
-/** Names of the backups that neither rule keeps, the newest first. The newest of all is always kept. */
-export function expendable(backups: readonly DatedBackup[], rules: Rules, nowMs: number): string[] {
+/**
+ * Names of the backups that neither rule keeps, the newest first. The newest of all is always kept.
+ *
+ * @param runningMs see `provenAges`.
+ */
+export function expendable(
+  backups: readonly DatedBackup[],
+  rules: Rules,
+  nowMs: number,
+  runningMs = 0,
+): string[] {
   const { keepCount, keepDays } = rules
   const keptBackups = new Set(ordersOf(backups).flatMap((order) => order.slice(0, keepCount)))
-  const isYoung = ({ createdMs }: DatedBackup): boolean => nowMs - createdMs < keepDays * DAY_MS
+  const ages = provenAges(
+    backups.map(({ createdMs }) => createdMs),
+    nowMs,
+    runningMs,
+  )
+  const isYoung = ({ createdMs }: DatedBackup): boolean => ages.get(createdMs)! < keepDays * DAY_MS
   return backups
     .filter((backup) => !keptBackups.has(backup) && !isYoung(backup))
     .toSorted((a, b) => b.createdMs - a.createdMs)
@@ -108,6 +126,8 @@ const readsPerRun = (keepCount: number, intervalMs: number, overdue: number): nu
 
 interface Run {
   readonly nowMs: number
+  /** See `provenAges`. Absent without a node. */
+  readonly runningMs?: number | undefined
   readonly signal: AbortSignal
   /**
    * The time between scheduled runs. If it is given, this run verifies a limited number of backups, and leaves the rest
@@ -124,26 +144,27 @@ interface Run {
  * - After that, it trusts the verifications of the last `VERIFIED_MS`, and reads only the backups that lack one.
  * - If a scheduled run reaches its limit of reads, an unverified backup is kept, but does not count.
  *
+ * @param backups the newest first.
  * @throws the error of a read, so that no backup is deleted while the place fails.
  */
 export async function selectOld(
   catalogue: Pick<Catalogue, 'verify' | 'isVerified'>,
-  backups: readonly Listed[],
+  backups: readonly Dated[],
   rules: Rules,
-  { nowMs, signal, intervalMs = Infinity }: Run,
+  { nowMs, runningMs, signal, intervalMs = Infinity }: Run,
 ): Promise<Selection> {
   const { keepCount } = rules
-  const all = backups.map(({ file, header, info: { name, createdAt, revision } }) => {
+  const all = backups.map(({ file, header, plausibleMs, info: { name, revision } }) => {
     return {
       file,
       name,
-      createdMs: Date.parse(createdAt),
+      createdMs: plausibleMs,
       revision: revision ?? 0,
       isRecent: header?.isRecent === true,
     }
   })
   const candidates = all.filter(({ isRecent }) => !isRecent)
-  const names = new Set(expendable(candidates, rules, nowMs))
+  const names = new Set(expendable(candidates, rules, nowMs, runningMs))
   const maxReads = readsPerRun(keepCount, intervalMs, names.size)
   const reports: BackupReport[] = []
   const isIntact = async (file: KeptFile): Promise<boolean> => {

@@ -113,7 +113,9 @@ export class Schedule {
   async #missed(): Promise<number | undefined> {
     const done = await this.#ctx.space.get<number>(DONE)
     if (done === undefined) return undefined
-    return this.#timetable.last(done, this.#ctx.clock.wallMs())
+    const nowMs = this.#ctx.clock.wallMs()
+    // A time in the future comes from a wrong clock, and does not show that any scheduled time has had its backup.
+    return this.#timetable.last(done > nowMs + AHEAD_MS ? 0 : done, nowMs)
   }
 
   /** The latest scheduled time between `fromMs` and now, or `fromMs` itself if there is none. */

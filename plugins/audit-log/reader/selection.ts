@@ -16,12 +16,15 @@ import { PSEUDONYM_KEY, isPseudonym, type Pseudonyms } from '../pseudonyms.ts'
 import { hasKeyAsTarget } from '../targets.ts'
 import { jsonOf } from '../text.ts'
 
-const DAY_MS = 86_400_000
-/**
- * The upper bound for comparing days as text. `selectionOf` adds one day to `to`, and a date after the year 9999 begins
- * with '+', which sorts before all digits.
- */
-const LAST_DAY_MS = Date.UTC(9999, 11, 30)
+/** The upper bound for comparing times as text. A time after the year 9999 begins with '+', which sorts before digits. */
+const LAST_TIME_MS = Date.UTC(9999, 11, 30)
+const TIMESTAMP = '"timestamp":"'
+
+/** Returns the timestamp of a line, without parsing the line. */
+function timeTextIn(line: string): string {
+  const start = line.indexOf(TIMESTAMP) + TIMESTAMP.length
+  return line.slice(start, line.indexOf('"', start))
+}
 
 export interface Selection {
   /** False if the file cannot contain a matching entry. */
@@ -88,16 +91,15 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
   }
   // If the filter names an operation, a matching line contains this text. Checking that avoids parsing most lines.
   const operationText = operation === undefined ? '' : `"operation":${jsonOf(operation)}`
-  // Choose the days whose files are read. Days are compared as text, so '' and '9' stand for "no bound".
-  // The first is the day of `from`, because a file has no entries that are later than its own day.
+  // A file has no entries that are later than its own day, so the files before the day of `from` are skipped. The files
+  // after `to` must be read, because any of them may have entries from a clock that was set back.
   const firstDay = from > 0 ? dayOf(from) : ''
-  // The last is the day after `to`. If the clock was set back, a file can have entries that are earlier than its own
-  // day. This assumes that the clock was set back by less than a day.
-  const lastDay = to < LAST_DAY_MS ? dayOf(to + DAY_MS) : '9'
+  // Timestamps are compared as text, which avoids parsing the lines after `to`. '9' stands for "no bound".
+  const lastTime = to < LAST_TIME_MS ? new Date(to).toISOString() : '9'
   return {
-    mayHave: ({ day }) => day >= firstDay && day <= lastDay,
+    mayHave: ({ day }) => day >= firstDay,
     pick: (line) => {
-      if (!line.includes(operationText)) return undefined
+      if (!line.includes(operationText) || timeTextIn(line) > lastTime) return undefined
       const entry = entryIn(line)
       return entry !== undefined && isWanted(entry) ? entry : undefined
     },

@@ -23,6 +23,8 @@ interface Span {
   readonly last: Head
   /** The node that wrote the last entry. */
   readonly node: unknown
+  /** The time of the last entry, in milliseconds since 1970. */
+  readonly lastMs: number
 }
 
 /** Reads both ends of a file. Returns undefined if the file has no entries or cannot be read. */
@@ -33,12 +35,8 @@ function spanOf(file: LogFile): Span | undefined {
     if (first === undefined) return undefined
     const { head: last, line } = tailOf(file)
     if (line === undefined) return undefined
-    return {
-      firstSeq: first.seq,
-      prev: first.prev,
-      last,
-      node: (JSON.parse(line) as { node?: unknown }).node,
-    }
+    const { node, timestamp } = JSON.parse(line) as { node?: unknown; timestamp: string }
+    return { firstSeq: first.seq, prev: first.prev, last, node, lastMs: Date.parse(timestamp) }
   } catch {
     return undefined
   }

@@ -18,16 +18,17 @@
  *   process has replaced the directory or changed the current file.
  */
 import { readdirSync, statSync, writeSync } from 'node:fs'
+import { MAX_GAP_MS } from '../../../engine/helpers/ages.ts'
 import { START, type Head } from '../chain/chain.ts'
 import { Digest } from '../chain/digest.ts'
-import { dayOf, isMissing, logFiles, oldestKept, type LogFile } from '../files.ts'
+import { DAY_MS, dayOf, dayStartOf, isMissing, logFiles, type LogFile } from '../files.ts'
 import { openPseudonyms } from '../pseudonyms.ts'
 import { jsonOf } from '../text.ts'
 import { entriesIn, OWN, type Batch, type Entry, type Extra } from './batch.ts'
 import { EntryJson, LineBuffer } from './entry-json.ts'
 import { Inventory, ownFiles } from './inventory.ts'
 import { makeLogDirectory, OpenFile, syncDirectory, type WriteSync } from './open-file.ts'
-import { describeRemoval, filesBeyond, sizeOf, unlinkUnlessBusy } from './removal.ts'
+import { countExpired, describeRemoval, filesBeyond, sizeOf, unlinkUnlessBusy } from './removal.ts'
 import { Room } from './room.ts'
 import { isContinuable, newestHead, tailOf } from './tail.ts'
 
@@ -71,6 +72,12 @@ const MIN_FILES = 8
 /** A file can exceed its size limit by its last entry. `#trim` reserves this many bytes for that entry. */
 const LAST_ENTRY_BYTES = 2048
 
+/**
+ * After this long without an entry, the log gets an entry `audit.idle`. Retention would otherwise take the quiet time
+ * for a jump of the clock, and not count it.
+ */
+const IDLE_MS = MAX_GAP_MS - DAY_MS
+
 /** Entries that wait to be written. `from` is the index of the first unwritten entry in the first list. */
 interface Backlog {
   readonly lists: (readonly Entry[])[]
@@ -98,6 +105,11 @@ export class LogWriter {
   #open: OpenFile | undefined
   /** The newest file. It stays set when that file is no longer open, or when the next file could not be created. */
   #last: LogFile | undefined
+  /**
+   * The start of the day of the current file's entries, or undefined if it has none. After a wrong date, that is not the
+   * day in the file's name.
+   */
+  #openDayMs: number | undefined
   /** Knows which entries each file has, so that they can be counted as lost if the file disappears. */
   readonly #inventory = new Inventory()
   #lock: LockResult | undefined
@@ -223,6 +235,7 @@ export class LogWriter {
           this.#startFile(entry.atMs)
         }
         this.#newestMs = entry.atMs
+        this.#openDayMs ??= dayStartOf(entry.atMs)
         head = lines.add(head, this.#digest, this.#json!.of(entry))
         if (at % PAUSE_ENTRIES === PAUSE_ENTRIES - 1) pause?.()
         if (!lines.isFull) continue
@@ -249,9 +262,18 @@ export class LogWriter {
   /** Removes the files of this log whose retention period has expired, and those beyond `maxBytes`. */
   cleanup(nowMs: number): Removed {
     this.#openLog()
-    const oldest = oldestKept(nowMs, this.#options.retentionDays)
-    const isExpired = ({ day }: LogFile): boolean => day < oldest
-    const expired = this.#files().some(isExpired) ? this.#closedFiles().filter(isExpired) : []
+    if (nowMs - this.#newestMs >= IDLE_MS) {
+      this.#newestMs = nowMs
+      this.#waiting.lists.push([ownEntry('audit.idle', nowMs, {})])
+    }
+    const { node, retentionDays } = this.#options
+    const all = this.#files()
+    const spans = ownFiles(all, this.#head, node)
+    const files = all.filter(({ name }) => spans.has(name))
+    const lastMs = files.map(({ name }) => spans.get(name)!.lastMs)
+    const expired = files
+      .slice(0, countExpired(lastMs, nowMs, retentionDays))
+      .filter(({ name }) => name !== this.#last?.name)
     const removed = expired.length === 0 ? [] : this.#remove([expired], nowMs)
     this.#trimmedAt = undefined
     this.room.refresh()
@@ -378,7 +400,10 @@ export class LogWriter {
         cut = tail.tornBytes
       }
       this.#last = newest
-      this.#inventory.load(ownFiles(files, this.#head, this.#options.node))
+      const spans = ownFiles(files, this.#head, this.#options.node)
+      const lastMs = spans.get(newest.name)?.lastMs
+      if (lastMs !== undefined) this.#openDayMs = dayStartOf(lastMs)
+      this.#inventory.load(spans)
     }
     this.#json = json
     if (this.#options.isNodeStopped === true && cut === 0) return
@@ -427,13 +452,16 @@ export class LogWriter {
   #needsNewFile(atMs: number, moreBytes: number): boolean {
     const open = this.#open
     if (open === undefined) return true
-    // A later day begins a new file, but an earlier day does not. So if the clock was set back, writing does not return
-    // to an older file.
-    return open.bytes + moreBytes >= this.#rotateBytes || atMs >= open.endsMs
+    if (open.bytes + moreBytes >= this.#rotateBytes || atMs >= open.endsMs) return true
+    // Retention dates a file by its last entry, so a file must not mix days. But the day before is accepted, because
+    // entries can be slightly out of order around midnight.
+    const dayMs = this.#openDayMs
+    return dayMs !== undefined && (atMs >= dayMs + DAY_MS || atMs < dayMs - DAY_MS)
   }
 
   #startFile(atMs: number): void {
     const today = dayOf(atMs)
+    // Names never go back, because their order is the order of the chain.
     const day = this.#last !== undefined && this.#last.day > today ? this.#last.day : today
     // Sync the old file before leaving it, because a failed fsync can be repeated only while the file is open.
     this.sync()
@@ -441,6 +469,7 @@ export class LogWriter {
     this.#json = this.#openDirectory()
     this.#open = OpenFile.create(this.#options.dir, day, this.#last, this.#writeSync)
     this.#last = this.#open.file
+    this.#openDayMs = undefined
     // If this fails, the error is reported, and the log continues in the new file.
     before?.close()
   }

@@ -1,6 +1,7 @@
 /** Helpers for the removal of old files. */
 import { statSync, unlinkSync } from 'node:fs'
-import type { LogFile } from '../files.ts'
+import { plausibleTimes, provenAges } from '../../../engine/helpers/ages.ts'
+import { DAY_MS, dayStartOf, type LogFile } from '../files.ts'
 import { jsonOf } from '../text.ts'
 import { newestHead } from './tail.ts'
 
@@ -15,6 +16,18 @@ export const sizeOf = ({ path }: LogFile): number => statSync(path, { throwIfNoE
 export function filesBeyond(files: readonly LogFile[], bytes: number): LogFile[] {
   let total = 0
   return files.slice(0, files.findLastIndex((file) => (total += sizeOf(file)) > bytes) + 1)
+}
+
+/**
+ * Returns how many of the oldest files are older than `retentionDays`. A wrong date does not age them (see ages.ts).
+ *
+ * @param lastMs the time of the last entry of each file, the oldest file first.
+ */
+export function countExpired(lastMs: readonly number[], nowMs: number, retentionDays: number): number {
+  const today = dayStartOf(nowMs)
+  const days = plausibleTimes(lastMs.map(dayStartOf), today)
+  const ages = provenAges(days, today)
+  return days.filter((day) => ages.get(day)! > retentionDays * DAY_MS).length
 }
 
 /** The `metadata` of the entry: the names of the files, and their last entry, after which verification starts. */

@@ -173,11 +173,11 @@ export class RestartingWriter {
     // ended thread wrote such entries when it removed old log files. `removals` is an upper bound for their number:
     // - With `maxBytes` or after a `prune` message, it wrote one entry for each of an unknown number of files. The
     //   bound is Infinity, so the next thread skips nothing.
-    // - Otherwise it removed only expired files, and wrote at most one entry per `cleanup` message.
+    // - Otherwise it removed only expired files, and wrote at most two entries per `cleanup` message.
     const removals =
       this.#start.maxBytes !== undefined || unwritten.some(({ kind }) => kind === 'prune')
         ? Infinity
-        : unwritten.filter(({ kind }) => kind === 'cleanup').length
+        : 2 * unwritten.filter(({ kind }) => kind === 'cleanup').length
     this.#resumption = {
       after: this.#confirmedSeq,
       // A thread that has never confirmed may also have written its entry `audit.start`.

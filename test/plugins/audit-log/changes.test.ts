@@ -42,6 +42,19 @@ test('the entry of a batch or a transaction names only the keys that it has chan
   assert.deepEqual(new Set(inWords(ofAbsent, 'revision')), new Set(['-']))
 })
 
+test('an entry of the application is refused at once if its metadata has a cycle or is huge', async (t) => {
+  const { db } = await audited(t)
+  const cycle: unknown[] = Array.from({ length: 100_000 }, () => ({}))
+  cycle.push(cycle)
+  let doubled: unknown = [1]
+  for (let level = 0; level < 40; level++) doubled = [doubled, doubled]
+  for (const metadata of [{ cycle }, { doubled }])
+    await assert.rejects(db.audit.log({ operation: 'note', metadata }), {
+      code: 'INVALID_ARGUMENT',
+      details: { field: 'metadata' },
+    })
+})
+
 for (const plainKeys of [true, false]) {
   test(`the entry of a restore has its prefix, and marks a preview (plainKeys: ${plainKeys})`, async (t) => {
     const { db, log } = await audited(t, { plainKeys }, { plugins: { backup: true } })

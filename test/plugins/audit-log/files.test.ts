@@ -361,13 +361,13 @@ describe('the files of the log', () => {
   test('are removed on a full disk before the removal is logged', async (t) => {
     const dir = await temporary(t)
     const old = join(dir, 'audit_2026-01-31.jsonl')
-    const later = NOON + 91 * DAY_MS
+    const later = NOON + 3 * DAY_MS
     let isFull = false
     const write = ((fd: number, bytes: Buffer, at: number, length: number): number => {
       if (isFull && existsSync(old)) throw Object.assign(new Error('no space left'), { code: 'ENOSPC' })
       return writeSync(fd, bytes, at, length)
     }) as typeof writeSync
-    const writer = writerFor(dir, {}, write)
+    const writer = writerFor(dir, { retentionDays: 2 }, write)
     writer.append(puts(['a']))
     writer.append(puts(['b'], later))
     isFull = true

@@ -172,9 +172,9 @@ suite('the writer', () => {
     }
     fs.rmSync(join(dir, 'audit_2026-02-01.jsonl'))
     const nowMs = NOON + 3 * DAY_MS
-    const writer = writerFor(dir, { node: 'new', nowMs: nowMs + 100 * DAY_MS })
+    const writer = writerFor(dir, { node: 'new', retentionDays: 5, nowMs: nowMs + 5 * DAY_MS })
     writer.append()
-    assert.deepEqual(writer.cleanup(nowMs + 90 * DAY_MS).removed, [FIRST, 'audit_2026-02-02.jsonl'])
+    assert.deepEqual(writer.cleanup(nowMs + 5 * DAY_MS).removed, [FIRST, 'audit_2026-02-02.jsonl'])
     writer.check()
     assert.equal(writer.takeLost(), 0)
     writer.close()

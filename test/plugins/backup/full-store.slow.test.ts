@@ -25,7 +25,7 @@ async function untilFull(write: (at: number) => Promise<unknown>): Promise<void>
   }, FULL)
 }
 
-/** The container has room for this much data, which is also the default quota. */
+/** The container has room for this much data, which is twice the default quota. */
 function useContainer(t: TestContext, dataMiB: number): void {
   // Of two mocks of one method, the first would stay after the test.
   t.mock.restoreAll()
@@ -77,7 +77,7 @@ test('a full store makes its backups, and returns under a lower quota, which ref
 
 test('a store that has filled its container returns in an equal one, and not in a smaller one', async (t) => {
   useContainer(t, 4)
-  const { cluster, keys } = await stopFull(t)
+  const { cluster, keys } = await stopFull(t, { memoryBytes: 4 * MiB })
   useContainer(t, 3)
   await assert.rejects(found(cluster, 'small'), /memory quota exceeded/)
   cluster.remove('small')

@@ -28,12 +28,17 @@ suite('retention', () => {
     assert.deepEqual(expendable(daily(5), { keepCount: 1, keepDays: 2 }, NOW), ['2', '3', '4'])
     assert.deepEqual(expendable(daily(5), { keepCount: 3, keepDays: 4 }, NOW), ['4'])
     assert.deepEqual(expendable(daily(5), { keepCount: 1, keepDays: 0 }, NOW), ['1', '2', '3', '4'])
-    assert.deepEqual(expendable(daily(5), { keepCount: 1, keepDays: 2 }, NOW + 365 * DAY), [
+    assert.deepEqual(expendable(daily(5), { keepCount: 1, keepDays: 2 }, NOW + 365 * DAY, 365 * DAY), [
       '1',
       '2',
       '3',
       '4',
     ])
+  })
+
+  test('ages monthly backups, although each gap looks like a jump of the clock', () => {
+    const monthly = daily(12).map((one, age) => ({ ...one, createdMs: NOW - age * 30 * DAY }))
+    assert.deepEqual(expendable(monthly, { keepCount: 1, keepDays: 30 }, NOW), ['7', '8', '9', '10', '11'])
   })
 
   test('keeps the newest backup despite one dated in the future', () => {

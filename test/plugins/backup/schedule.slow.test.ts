@@ -129,6 +129,14 @@ suite('scheduled backups', () => {
     assert.deepEqual(made, ['2026-10-25T00:30', '2026-10-26T01:30'])
   })
 
+  test('are made up for at a start, although a wrong clock has dated the last one in the future', async () => {
+    const space = sharedSpace()
+    await space.put('done', Date.parse('2027-03-28T03:00Z'))
+    const { made, pass } = await nodesAt('2026-03-28T12:00Z', { schedule: '0 3 * * *', space })
+    await pass(16 * HOUR)
+    assert.deepEqual(made, ['2026-03-28T12:01', '2026-03-29T03:00'])
+  })
+
   test('are planned in UTC unless the config says otherwise', async () => {
     const { made, pass } = await nodesAt('2026-03-28T12:00Z', { schedule: '0 3 * * *' })
     await pass(48 * HOUR)
