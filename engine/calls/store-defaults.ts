@@ -13,7 +13,7 @@
 import type { StoreDefaults } from '../api/store.ts'
 import { type LimitsRequest, REPORT_LIMITS } from '../private-interfaces/call-limits.ts'
 import { TOKEN_HOLDER } from '../private-interfaces/token-holder.ts'
-import { type CallRules, NO_DEFAULTS, OPTIONS, checkCall, guardIn, mergeOptions } from './call-options.ts'
+import { type CallRules, NO_DEFAULTS, OPTIONS, checkCall, mergeOptions } from './call-options.ts'
 import { NO_GUARD } from './write/guard.ts'
 
 /** Returns the defaults for `store.with(argument)`, where `current` are the defaults of `store`. */
@@ -28,14 +28,14 @@ export function checkDefaults(
     return current
   }
   const guard: unknown = argument?.guard
-  if (guard === NO_GUARD) return removeGuards(rules, current)
+  if (guard === NO_GUARD) return removeGuards(current)
   return addDefaults(rules, current, argument)
 }
 
 /** A plugin's option that is also named `guard` stays. */
-function removeGuards(rules: CallRules, defaults: StoreDefaults): StoreDefaults {
+function removeGuards(defaults: StoreDefaults): StoreDefaults {
   const { guard, ...unguarded } = defaults
-  return guardIn(rules, guard) === undefined ? defaults : unguarded
+  return guard === undefined ? defaults : unguarded
 }
 
 /** Copies and checks the new defaults once, so that the calls of the store need not. */

@@ -201,8 +201,8 @@ export interface BuiltinPlugin {
         readonly load: () => Promise<{ readonly methods: ClientMethods }>
         /**
          * Lists the methods that return a handle at once instead of a promise, each with the names of the
-         * handle's functions. They must be fallback methods, which give way to another plugin's method of the
-         * same name. For example, `db.cache(name, defaults).get(key)` calls
+         * handle's functions. The methods must be marked with `asFallback`.
+         * For example, `db.cache(name, defaults).get(key)` calls
          * `cache(ctx, name, defaults, 'get', key)`. Default: none.
          */
         readonly handles?: { readonly [method: string]: readonly string[] } | undefined

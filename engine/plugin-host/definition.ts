@@ -175,6 +175,8 @@ function checkCallOptions(plugin: string, names: unknown): void {
   if (!Array.isArray(names) || !names.every(isName)) {
     throw invalid(plugin, 'callOptions', names, 'an array of names such as "dryRun"')
   }
+  if (names.includes('guard'))
+    throw invalid(plugin, 'callOptions', 'guard', 'another name, because every write has that option')
 }
 
 /** Checks `records`, which describes the records that the plugin keeps among the application's keys. */

@@ -83,8 +83,7 @@ export function recordUsage(definition: AnyDefinition): {
     ClientMethods[string],
   ] => [
     name,
-    // `Object.assign` copies the properties of the method to the wrapper. This keeps the symbol that marks a fallback:
-    // a method that gives way if another plugin declares the same name.
+    // `Object.assign` copies the properties of the method to the wrapper. This keeps marks such as that of `asFallback`.
     Object.assign<ClientMethods[string], object>(async (ctx, ...args) => {
       // Do not record a call with a callback. Repeating it would call back into `exercise`, which does not expect that.
       const copied = nodes === 1 && !args.some(hasFunction) ? args.map(copyArgument) : undefined
