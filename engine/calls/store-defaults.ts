@@ -32,7 +32,6 @@ export function checkDefaults(
   return addDefaults(rules, current, argument)
 }
 
-/** A plugin's option that is also named `guard` stays. */
 function removeGuards(defaults: StoreDefaults): StoreDefaults {
   const { guard, ...unguarded } = defaults
   return guard === undefined ? defaults : unguarded

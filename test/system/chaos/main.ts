@@ -34,7 +34,7 @@ npm run chaos -- MEASUREMENT    prints one line of JSON: ${Object.keys(MEASUREME
 --nodes 3|5     of the cluster; default 3
 --fault NAME    only this fault; can be repeated
 --weak          all reads are eventual, and the run succeeds if stale ones are detected
---burst N       combined: puts in a burst; default 2000. Version 1d2f6fa6 needs 500: larger bursts hang it
+--burst N       combined: puts in a burst; default 2000
 --required      upgrade: fails without the git history, or if both builds have the same version
 --from DIR      combined: begins in the version that is built in DIR, and upgrades member by member
                 deploys: begins with three fixed members of that version, and upgrades them before the deploys

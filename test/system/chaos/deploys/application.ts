@@ -146,7 +146,7 @@ app.post('/locked', async (_, response) => {
   response.json(null)
 })
 app.post('/stop-jobs', (_, response) => {
-  scheduled?.stop()
+  scheduled.stop()
   response.json(null)
 })
 app.use((error: unknown, _: Request, response: Response, __: NextFunction) => {
@@ -163,26 +163,22 @@ void db.closed.then(async (closed) => {
 })
 
 await db.ready({ timeoutMs: 600_000 })
-// An earlier version may lack schedules.
-const scheduled =
-  'schedule' in db
-    ? new ScheduleWorkload(db, {
-        name: source,
-        random: new Stream(process.pid, source),
-        ttl: TTL,
-        nowMs,
-        wallMs: Date.now,
-        sleep: (ms) => sleep(ms).then(() => setImmediate()),
-        observe: observeRun,
-        count: () => undefined,
-        onError: (error) => void (isStopping || say({ kind: 'failure', failure: failureOf(error) })),
-      })
-    : undefined
+const scheduled = new ScheduleWorkload(db, {
+  name: source,
+  random: new Stream(process.pid, source),
+  ttl: TTL,
+  nowMs,
+  wallMs: Date.now,
+  sleep: (ms) => sleep(ms).then(() => setImmediate()),
+  observe: observeRun,
+  count: () => undefined,
+  onError: (error) => void (isStopping || say({ kind: 'failure', failure: failureOf(error) })),
+})
 
 /** The store closes last: requests still use it. It ends the schedule itself. */
 async function stop(): Promise<void> {
   isStopping = true
-  scheduled?.stop()
+  scheduled.stop()
   await once(server.close(), 'close')
   await db.close()
 }

@@ -2,7 +2,7 @@
  * The steps of a run. Deploys come first, and no request may fail during them; they wait only for readiness, as a platform
  * does. Kills and partitions follow, each once the votes are with running instances again.
  */
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Config } from '../../../../runtime/index.ts'
@@ -187,7 +187,7 @@ export class Scenario {
 
   /**
    * Three members with fixed names, addresses and disks are restarted one by one on this version with the plugin, and one
-   * is taken back once. Instances without a name then replace them: first those of the earlier version, if it has the plugin.
+   * is taken back once. Instances without a name then replace them: first those of the earlier version.
    */
   async #upgrade(from: string): Promise<void> {
     const { version } = this.#plan
@@ -223,7 +223,6 @@ export class Scenario {
         await this.#votesAreRepaired()
       }
     })
-    if (!existsSync(join(from, 'plugins/autopilot'))) return this.#switchOver()
     const fixed = this.#platform.pods
     this.#tell(`blue-green deploy of ${from}`)
     await this.#startNew(this.#plan.instances, from)
