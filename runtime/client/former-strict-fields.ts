@@ -20,7 +20,7 @@ export const FORMER_STRICT_FIELDS: Readonly<Record<string, readonly string[]>> =
   'locks.release': ['fencingToken'],
   revert: ['ifRevision'],
   'schedules.list': ['prefix'],
-  watch: ['prefix', 'key', 'keys', 'glob', 'regex', 'pattern', 'types'],
+  watch: ['prefix', 'key', 'keys', 'glob', 'regex', 'types'],
 }
 
 export function checkFormerStrictFields(operation: string, argument: object): void {

@@ -92,18 +92,6 @@ test('a command of a slice waits for a write to the key of its guard', async (t)
   ])
 })
 
-test('the first Buffer of a cluster keeps its place behind a tap', async (t) => {
-  // Not `start`, whose calls raise the apply version, and so enable Buffers.
-  const cluster = await testCluster({
-    nodes: 1,
-    config: { use: [slowTap], plugins: { 'slow-tap': true } } as Config,
-  })
-  t.after(() => cluster.close())
-  const { db } = await cluster.leader()
-  await Promise.all([db.put('k', 'wait 50'), db.put('k', Buffer.from('b')), db.put('k', 'last')])
-  assert.equal(await db.get('k'), 'last')
-})
-
 test('a tap that never answers delays messages, and writes behind an operation, for only a second', async (t) => {
   const { cluster, db } = await start(t, () => new Promise(() => undefined))
   const stuck = assert.rejects(db.put('k', 'tapped', { timeoutMs: 4000 }), {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
+import { BASE_APPLY_VERSION } from '../../../core/machine/index.ts'
 import { encodeRefusal } from '../../../engine/raft-driver/peers/peer-answers.ts'
 import { decodeCall, type PeerCall } from '../../../engine/raft-driver/peers/peer-calls.ts'
 import { HeldCluster } from '../../support/held/cluster.ts'
@@ -25,7 +26,7 @@ async function withAnswer(t: TestContext, kind: PeerCall['kind'], bytes: Uint8Ar
     await cluster.clock.advance(200)
     return work
   }
-  return { db: leader.db, faultyId: id, settled }
+  return { leader, db: leader.db, faultyId: id, settled }
 }
 
 for (const [what, bytes] of Object.entries(UNUSABLE)) {
@@ -40,9 +41,9 @@ for (const [what, bytes] of Object.entries(UNUSABLE)) {
   })
 
   test(`after ${what}, the first use of a feature fails with an error that names the member`, async (t) => {
-    const { db, faultyId, settled } = await withAnswer(t, 'settings', bytes)
-    const { revision } = await settled(db.put('lock', 1))
-    await assert.rejects(settled(db.put('a', 1, { guard: { key: 'lock', createRevision: revision } })), {
+    const { leader, faultyId, settled } = await withAnswer(t, 'settings', bytes)
+    const raising = leader.raftNode.raiseApplyVersion(BASE_APPLY_VERSION + 1, { deadlineMs: Infinity })
+    await assert.rejects(settled(raising), {
       code: 'NOT_READY',
       outcome: 'not-applied',
       details: { member: faultyId.split('/')[0] },

@@ -108,8 +108,8 @@ export const deployMutants: readonly Mutant[] = [
     'counts the earlier runs of a learner that has crashed',
     [
       `${MANAGED}/presence-table.ts`,
-      'readyMs !== undefined || lastPresence?.run !== run',
-      'lastPresence === undefined',
+      'row.readyAtMs = this.#node.nowMs() - readyMs',
+      'if (lastPresence === undefined) row.readyAtMs = this.#node.nowMs() - readyMs',
     ],
     'releases',
   ),
