@@ -59,9 +59,10 @@ export interface MessageBatch {
    * plugin has refused to let them be read.
    */
   readonly isMissed?: true
-  /** This field and the next two mean the same as in `WatchBatch`, the batch that `db.watch` delivers. */
+  /** This field and the next three mean the same as in `WatchBatch`, the batch that `db.watch` delivers. */
   readonly mark?: string | undefined
   readonly leaderlessMs?: number | undefined
+  readonly behindMs?: number | undefined
   readonly disconnectedMs?: number | undefined
 }
 

@@ -32,7 +32,7 @@ export function openapi(offered: readonly OfferedRoute[], version: string): Json
       title: 'Concord HTTP API',
       version,
       description:
-        'A strongly consistent key-value store. Clients should check `code`; `outcome` shows whether a failed request may have been applied. A route that writes answers 400 to `If-Match` or `If-None-Match` unless it lists that header.',
+        'A strongly consistent key-value store. Clients should check `code`; `outcome` shows whether a failed request may have been applied. A route that writes answers 400 to `If-Match`, `If-None-Match`, `Idempotency-Key` or `Content-Range` unless it lists that header.',
       license: { name: 'MIT', identifier: 'MIT' },
     },
     servers: [{ url: '/' }],
@@ -188,18 +188,18 @@ function commonResponses({ permission, responses, headers, query, body }: Route)
       401: 'The token is missing or invalid.',
       403: 'The token does not have the permission.',
     }),
-    408: 'The deadline has passed; `outcome` says whether the request may have been applied.',
+    408: 'The request has not arrived completely in time; nothing was applied.',
     ...([query, body].some((schema) => 'guard' in propertiesOf(schema)) && {
       409: 'The guard does not hold, or the write conflicts with the state of the store.',
     }),
     413: 'The body, the value or the batch is too large.',
-    415: 'The route does not accept the media type of the body.',
+    415: 'The route does not accept the media type or the charset of the body.',
     ...(headers?.['idempotency-key'] && { 422: 'The Idempotency-Key belongs to another request.' }),
     429: 'Too many requests; retry after `Retry-After` seconds.',
     431: 'The path and the headers are too large.',
     500: 'An internal error of the node.',
     503: 'Temporarily unavailable. If the response has `Retry-After`, nothing was applied.',
-    504: 'The same as 408, in responses of type application/problem+json.',
+    504: 'The deadline has passed; `outcome` says whether the request may have been applied.',
   }
   return Object.fromEntries(
     Object.entries(all)

@@ -19,11 +19,6 @@ export type WriteCondition =
   | { readonly ifAbsent: true }
   | { readonly condition: (value: unknown, entry: Entry) => boolean }
 
-const CONDITION_HEADERS = [
-  ['if-match', 'If-Match'],
-  ['if-none-match', 'If-None-Match'],
-] as const
-
 /** No key has this revision. */
 export const NO_REVISION = Number.MAX_SAFE_INTEGER
 
@@ -35,22 +30,6 @@ export const etagOf = (revision: number, form?: string): string =>
 
 export const onlyReads = ({ effect, method }: Route): boolean =>
   effect === undefined ? method === 'GET' : effect === 'read'
-
-/**
- * Refuses a condition that a writing route would ignore, because the client would believe that its write was conditional.
- * A route shows that it checks a header by listing it in `headers`.
- *
- * @throws HttpError `INVALID_REQUEST`
- */
-export function refuseUncheckedCondition(route: Route, headers: RouteCall['headers']): void {
-  if (onlyReads(route)) return
-  for (const [field, name] of CONDITION_HEADERS) {
-    const condition = headerText(headers[field])
-    if (condition === undefined || route.headers?.[field] !== undefined) continue
-    const text = `${name}: found ${abridge(condition)}, expected no such header, because this route cannot check it. To write several keys under a condition, use "compare" of POST /api/v1/txn`
-    throw new HttpError('INVALID_REQUEST', text)
-  }
-}
 
 /** The condition of a request, as options of `putIf` and `deleteIf`. Throws like `acceptedRevisions`. */
 export function writeCondition(call: RouteCall): WriteCondition | undefined {

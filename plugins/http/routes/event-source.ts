@@ -41,7 +41,7 @@ export function lastEventOf(problem: Problem): string {
 }
 
 /** Errors after which a retry may succeed, possibly at another node. */
-const isTemporary = (status: number): boolean => status >= 500 || status === 408 || status === 429
+const isTemporary = (status: number): boolean => status >= 500 || status === 429
 
 /** How the streams of a media type begin, and how they report an error at the end. */
 const FORMS: Readonly<

@@ -4,10 +4,11 @@ import type { OfferedRoute } from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 import type { AppOwner } from './app.ts'
 import type { ClientKey } from './client-key.ts'
+import { rateCountsOn } from './rate-counts.ts'
 
 export async function addCorsAndRateLimit(
   app: FastifyInstance,
-  { config, peers, requestEvents, tracer }: AppOwner,
+  { clock, config, peers, requestEvents, tracer }: AppOwner,
   offered: readonly OfferedRoute[],
   clientKey: ClientKey,
 ): Promise<void> {
@@ -30,6 +31,7 @@ export async function addCorsAndRateLimit(
     await app.register(peers.rateLimit, {
       max: rateLimit,
       timeWindow: rateWindowMs,
+      store: rateCountsOn(clock, rateWindowMs),
       keyGenerator: clientKey,
       errorResponseBuilder: () => {
         requestEvents.limited('rate')

@@ -268,8 +268,8 @@ async function earlierResponses(
 /** Writes an HTTP error response with a JSON body to the bare socket, and then closes the socket. */
 function sendError(socket: Socket, problem: Problem): void {
   if (!socket.writable) return void socket.destroy()
-  const { status, body } = problemJson(problem, CONNECT_PATH)
-  const text = JSON.stringify(body)
+  const { status } = problem
+  const text = JSON.stringify(problemJson(problem, CONNECT_PATH))
   const headers = {
     ...problem.headers,
     'content-type': PROBLEM_JSON,

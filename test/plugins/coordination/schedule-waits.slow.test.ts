@@ -142,7 +142,7 @@ test('a timeout, a signal and close() end a wait, which holds up no write', asyn
     outcome: 'unknown',
   })
   const answer = await apiOf(db).call('POST', '/api/v1/schedules/run?timeout_ms=300', { body: waiting })
-  assert.equal(answer.status, 408)
+  assert.equal(answer.status, 504)
   await client.put('later', 1)
   aborting.abort()
   await ends[0]

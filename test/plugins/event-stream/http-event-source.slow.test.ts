@@ -22,7 +22,7 @@ const watching = (t: TestContext, options: object = true as never, http: object 
 const firstOf = ({ batches }: EventSourceClient): SentBatch =>
   batches.find(({ changes }) => changes.length > 0)!
 
-test('the event id is the revision, and a reconnect resumes there', async (t) => {
+test('the event id is the revision with its mark, and a reconnect resumes there', async (t) => {
   const { db, url } = await watching(t)
   const source = new EventSourceClient(t, `${url}/api/v1/watch?prefix=app/`)
   await until('the stream is open', () => source.marks.length === 1)
@@ -41,10 +41,11 @@ test('the event id is the revision, and a reconnect resumes there', async (t) =>
   assert.deepEqual(source.keys, expected)
   assert.equal(firstOf(source).changes[0]!.value, 'two\nlines\r\n\ndata: x')
   for (const { data, lastEventId } of source.messages) {
-    assert.equal(lastEventId, String((JSON.parse(data) as SentBatch).revision))
+    const { revision, mark } = JSON.parse(data) as SentBatch & { readonly mark: string }
+    assert.equal(lastEventId, `${revision}:${mark}`)
   }
   assert.ok(source.connections.length > 1)
-  assert.ok(source.connections.slice(1).every(({ lastEventId }) => /^\d+$/.test(lastEventId)))
+  assert.ok(source.connections.slice(1).every(({ lastEventId }) => /^\d+:/.test(lastEventId)))
   // The clients of a node that restarts do not all return in the same second.
   assert.ok(new Set(source.retries).size > 1, `retry: ${source.retries.join(', ')}`)
   assert.ok(source.retries.every((ms) => ms >= 1000 && ms <= 5000))
@@ -100,7 +101,7 @@ test('heartbeats have a name and no id, and an empty message advances the positi
   const source = new EventSourceClient(t, `${url}/api/v1/watch?prefix=app/&heartbeatMs=100`)
   await until('a heartbeat arrives', () => source.named('heartbeat').length > 0)
   const { revision } = await db.put('other', 1)
-  await until('the event ID advances', () => source.lastEventId === String(revision))
+  await until('the event ID advances', () => source.lastEventId.startsWith(`${revision}:`))
   const count = source.named('heartbeat').length
   await until('more heartbeats arrive', () => source.named('heartbeat').length > count + 1)
   const [before, last] = source.named('heartbeat').slice(-2) as { readonly clusterTime: number }[]

@@ -212,7 +212,7 @@ test('a client that requests events with POST gets them like a browser', async (
     if (text.includes('"key":"k"')) break
   }
   abort.abort()
-  assert.match(text, /^retry: \d+\n\nid: 0\ndata: \{.*\}\n\nid: 1\ndata: \{.*\}\n\n$/)
+  assert.match(text, /^retry: \d+\n\nid: 0:.+\ndata: \{.*\}\n\nid: 1:.+\ndata: \{.*\}\n\n$/)
 })
 
 test('a pending long poll returns its position when the node closes', async (t) => {

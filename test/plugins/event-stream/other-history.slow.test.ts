@@ -143,7 +143,7 @@ describe('a node on an older copy', { concurrency: true }, () => {
   test('refuses the id of an event, and the mark of a long poll', async (t) => {
     const at = await copiedNode(t)
     await at.node.put('flags/a', 'wrong')
-    const url = `${at.url}/api/v1/watch?prefix=flags/&marks=true`
+    const url = `${at.url}/api/v1/watch?prefix=flags/`
     const firstEvent = async (headers: object): Promise<string> => {
       const response = await fetch(url, {
         headers: { accept: 'text/event-stream', connection: 'close', ...headers },
@@ -153,7 +153,8 @@ describe('a node on an older copy', { concurrency: true }, () => {
         if (/^data: .*\n\n/m.test((text += part))) break
       return text
     }
-    const poll = (query: string) => fetch(`${url}&wait=1ms&${query}`, { headers: { connection: 'close' } })
+    const poll = (query: string) =>
+      fetch(`${url}&marks=true&wait=1ms&${query}`, { headers: { connection: 'close' } })
     const id = /^id: (\d+:.+)$/m.exec(await firstEvent({}))![1]!
     const { data } = (await (await poll('snapshot=true')).json()) as { data: WatchBatch }
     const from = `after=${data.revision}&afterMark=${data.mark}`

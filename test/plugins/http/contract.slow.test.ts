@@ -36,7 +36,7 @@ describe('a body', () => {
       }
     }
     await db.put('k', 1)
-    assert.equal((await call('DELETE', KEY, { body: 'x', headers: TEXT })).status, 200, 'nobody looks at it')
+    assert.equal((await call('DELETE', KEY, { body: 'x', headers: TEXT })).status, 400, 'it would be ignored')
   })
 
   test('that is compressed gets 415: it would be stored as something else', async (t) => {
@@ -92,7 +92,7 @@ describe('a query', () => {
     assert.doesNotMatch((await call('GET', '/readyz?verbose&exclude=leader,applied')).text, /leader|applied/)
   })
 
-  test('has the consistency and the timeout of a read; a timeout is 408, or 504 as a problem', async (t) => {
+  test('has the consistency and the timeout of a read; a timeout is 504', async (t) => {
     const { call } = await api(t)
     await call('PUT', KEY, { body: { value: 1 } })
     for (const level of ['leader', 'strong', 'eventual']) {
@@ -103,7 +103,7 @@ describe('a query', () => {
     const late = await call('GET', never)
     assert.deepEqual(
       [late.status, late.body.error.code, late.body.error.outcome],
-      [408, 'TIMEOUT', 'not-applied'],
+      [504, 'TIMEOUT', 'not-applied'],
     )
     const problem = await call('GET', never, { headers: { accept: 'application/problem+json' } })
     assert.deepEqual([problem.status, problem.body.status, problem.body.code], [504, 504, 'TIMEOUT'])
@@ -149,6 +149,6 @@ test('without a quorum a node is live but not ready; writes report their outcome
   assert.equal((await call('GET', '/startupz')).status, 200)
   assert.equal((await call('GET', '/readyz')).text, 'not ready: leader, applied\n')
   const write = await call('PUT', `${KEY}?timeout_ms=50`, { body: { value: 2 } })
-  assert.ok([408, 503].includes(write.status), write.text)
+  assert.ok([504, 503].includes(write.status), write.text)
   assert.equal((await call('GET', `${KEY}?consistency=eventual`)).body.data.value, 1)
 })

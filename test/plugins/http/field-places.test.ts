@@ -107,9 +107,8 @@ test('a guard is checked in both places, and a condition that a route cannot che
     await call('DELETE', '/api/v1/indexes/x', { body: { guard: held } }),
     /^guard: .*cannot check/,
   )
-  assert.equal((await remove(`guard=${revision}:lock`, { guard: held, note: 1 })).body.data.deleted, true)
-  for (const harmless of [{ timeout_ms: null }, '{no JSON'])
-    assert.equal((await remove('', harmless)).status, 200)
+  assert.equal((await remove(`guard=${revision}:lock`, { guard: held })).body.data.deleted, true)
+  assert.equal((await remove('', { timeout_ms: null })).status, 200)
 })
 
 test('a route keeps the fields of an open body, and a name that it declares twice', async (t) => {

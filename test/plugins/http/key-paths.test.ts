@@ -33,11 +33,22 @@ test('every method of a key takes plain slashes', async (t) => {
     assert.equal(await db.get(key), 1)
     assert.deepEqual((await send(url, 'GET', path)).data, { value: 1 })
     assert.equal((await send(url, 'HEAD', path)).status, 200)
-    assert.deepEqual((await send(url, 'GET', `${path}/ttl`)).data, { ttl: null })
+    assert.deepEqual((await send(url, 'GET', `${encodeURIComponent(key)}/ttl`)).data, { ttl: null })
     assert.equal((await send(url, 'POST', `${path}/touch`, { ttl: 3600 })).status, 200)
     assert.notEqual(await db.ttl(key), null)
     assert.partialDeepStrictEqual((await send(url, 'DELETE', path)).data, { deleted: true })
   }
+})
+
+test('a path that may mean a key or the TTL of another is refused, and the error shows both', async (t) => {
+  const { url, db, call } = await api(t)
+  await db.putMany(['config', 'config/cache', 'config/cache/ttl'].map((key) => ({ key, value: key })))
+  const { status, body } = await call('GET', '/api/v1/kv/config/cache/ttl?consistency=strong')
+  assert.equal(status, 400)
+  assert.match(body.error.message, /kv\/config%2Fcache%2Fttl\b.*kv\/config%2Fcache\/ttl$/)
+  assert.equal((await send(url, 'HEAD', 'config/cache/ttl')).status, 400)
+  assert.deepEqual((await send(url, 'GET', 'config%2Fcache%2Fttl')).data, { value: 'config/cache/ttl' })
+  assert.deepEqual((await send(url, 'GET', 'config/ttl')).data, { ttl: null })
 })
 
 test('a mistyped route or an ambiguous path changes no key', async (t) => {
@@ -97,7 +108,8 @@ test('routes of plugins below /kv come before keys, and events name the route', 
   })
   const { url } = await api(t, {}, { use: [extra], plugins: { extra: true } } as never)
   assert.equal((await send(url, 'PUT', 'stats/a/b', { value: 1 })).status, 200)
-  assert.deepEqual((await send(url, 'GET', 'a/b/size')).data, { key: 'a/b' })
+  assert.deepEqual((await send(url, 'GET', 'a%2Fb/size')).data, { key: 'a/b' })
+  assert.equal((await send(url, 'GET', 'a/b/size')).status, 400)
   assert.deepEqual((await send(url, 'GET', 'stats/a')).data, { part: 'a' })
   for (const path of ['a/b/size', 'stats/a']) assert.equal((await send(url, 'DELETE', path)).status, 405)
   assert.equal((await send(url, 'PUT', 'a/b/c', {})).status, 400)
