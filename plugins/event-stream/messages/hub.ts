@@ -15,6 +15,7 @@
  *
  * So a slow subscriber misses nothing, as long as the node still keeps its messages.
  */
+import { sizeOfQueue } from '../../../engine/helpers/queue-sizes.ts'
 import { callerKey, type MethodContext, type Revision, type Store } from '../../../engine/plugin.ts'
 import { Feed, type FeedOwner } from './feed.ts'
 import type { Subscriber, SubscriberOwner } from './subscriber.ts'
@@ -24,7 +25,7 @@ import type { Subscriber, SubscriberOwner } from './subscriber.ts'
  * messages has been queued, so one batch may exceed them.
  */
 const MAX_QUEUE_BYTES = 1024 * 1024
-const MAX_QUEUES_BYTES = 32 * 1024 * 1024
+const MAX_QUEUES_BYTES = sizeOfQueue('delivered')
 /**
  * A subscriber that is at most this many revisions behind joins `#current`, whose stream goes back for it if necessary.
  */

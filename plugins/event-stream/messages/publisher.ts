@@ -15,6 +15,7 @@
  * A message is given up if its error is permanent, its time limit passes, or its signal aborts. Later messages then go
  * on without it.
  */
+import { sizeOfQueue } from '../../../engine/helpers/queue-sizes.ts'
 import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import { codesOf } from '../../../engine/helpers/temporary-errors.ts'
 import { heldBytes } from '../../../engine/helpers/to-array.ts'
@@ -42,7 +43,7 @@ import {
 import type { PublishResult, PublishOptions } from '../methods.ts'
 
 /** `db.publish` throws `OVERLOADED` while the unanswered messages exceed this size, including the overhead of each. */
-const MAX_PENDING_BYTES = 64 * 1024 * 1024
+const MAX_PENDING_BYTES = sizeOfQueue('published')
 const MESSAGE_OVERHEAD_BYTES = 256
 /** A batch ends with the message that takes it beyond this size. */
 const BATCH_BYTES = 256 * 1024
