@@ -81,11 +81,13 @@ function parsedBytesOf(text: string): number {
   let isInString = false
   for (let at = 0; at < text.length; at++) {
     const character = text[at]
-    if (character === '"') isInString = !isInString
-    else if (character === '\\') at++
+    if (character === '"') {
+      isInString = !isInString
+      if (isInString) bytes += 32
+    } else if (character === '\\') at++
     else if (isInString) continue
     else if (character === '{' || character === '[') bytes += 64
-    else if (character === ':') bytes += 48
+    else if (character === ':') bytes += 24
     else if (character === ',') bytes += 16
   }
   return bytes

@@ -200,6 +200,7 @@ test('a leaderless node breaks the stream; heartbeats say for how long', async (
     (quiet.named('heartbeat') as { leaderlessMs: number }[]).map(({ leaderlessMs }) => leaderlessMs)
   await until('heartbeats report no leader', () => leaderless().length > 2)
   assert.ok(leaderless()[0]! > 0 && leaderless()[2]! > leaderless()[0]!)
+  assert.partialDeepStrictEqual(quiet.named('heartbeat')[0], { behindMs: 2 ** 31 - 1 })
 })
 
 test('a restart causes no gap and no repeat', async (t) => {

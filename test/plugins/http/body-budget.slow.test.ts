@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { getHeapStatistics } from 'node:v8'
-import type { Route } from '../../../engine/plugin.ts'
 import { api, routeOf } from '../../support/http-api.ts'
 import { until } from '../../support/until.ts'
 
@@ -15,7 +14,8 @@ test('bodies that wait together are refused before they fill the heap, and give 
     waiting++
     await finish.promise
   }
-  const { call } = await api(t, {}, routeOf({ method: 'POST', path: '/wait', body: {}, handle } as Route))
+  const route = { method: 'POST', path: '/wait', body: {}, handle }
+  const { call } = await api(t, {}, routeOf(route))
   // Each item counts 16 bytes, but a small integer is cheap to build.
   const items = 3_000_000
   const post = () => call('POST', '/api/v1/wait', { body: `[${'0,'.repeat(items)}0]` })

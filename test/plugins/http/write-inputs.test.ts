@@ -10,8 +10,10 @@ const KEY = '/api/v1/kv/k'
 const OWN = '/api/v1/own'
 const responses = { 200: { description: 'Anything.', schema: {} } }
 
-const withRoute = (t: TestContext, route: Partial<Route>) =>
-  api(t, {}, routeOf({ path: '/own', method: 'POST', responses, handle: () => 'done', ...route } as Route))
+function withRoute(t: TestContext, parts: Partial<Route>) {
+  const route = { path: '/own', method: 'POST', responses, handle: () => 'done', ...parts }
+  return api(t, {}, routeOf(route))
+}
 
 test('every writing route that does not list Idempotency-Key or Content-Range refuses it', async (t) => {
   const plugins = { auth: true, cache: true, coordination: true, 'event-stream': true, query: true }
