@@ -10,6 +10,7 @@
 import { createHash } from 'node:crypto'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
+import { loadOnce } from '../../engine/helpers/load-once.ts'
 import { answer, type Route, type RouteAnswer, type RouteCall } from '../../engine/plugin.ts'
 import { bundle } from './bundle.ts'
 
@@ -79,10 +80,10 @@ async function loadFiles(): Promise<Readonly<Record<string, PageFile>>> {
 }
 
 /** The files are loaded at the first request. If a process runs several Concord servers, they share this copy. */
-let files: ReturnType<typeof loadFiles> | undefined
+const files = loadOnce(loadFiles)
 
 async function serve(path: string, request: RouteCall['headers']): Promise<RouteAnswer> {
-  const { type, text, gzipped, etag } = (await (files ??= loadFiles()))[path]!
+  const { type, text, gzipped, etag } = (await files())[path]!
   const headers = { ...HEADERS, etag }
   if (request['if-none-match'] === etag) return answer({ status: 304, headers })
   // Look for `gzip` in the header, but not with the weight zero. `gzip;q=0` refuses it, and `gzip;q=0.5` accepts it.
