@@ -3,16 +3,15 @@
  * is one start of a node.
  *
  * Every start changes the identity. Tools such as nodemon restart an application whenever a `.json` file changes, so
- * writing a `.json` file at every start would cause an endless loop. But earlier versions of Concord know only
- * `identity.json`, and must still be able to start on the directory. So there are two files: COMPAT(data, b806cff)
+ * writing a `.json` file at every start would cause an endless loop. So there are two files:
  *
  * - `identity`, called `latest` here, is written at every change.
- * - `identity.json`, called `base` here, is rewritten only if an earlier version could do harm with its old contents.
+ * - `identity.json`, called `base` here, is rewritten only if a start with its old contents could do harm. A start uses
+ *   it if `identity` is missing, as in a directory of an earlier version. COMPAT(data, b806cff)
  *
  * To tell which file is current, `identity` has the field `follows`, with the checksum that `identity.json` had when
  * `identity` was written. If that checksum still matches, `identity` is current. Otherwise `identity.json` has been
- * rewritten since, and is current. That happens when an earlier version has run, or after a crash between the writes of
- * the two files.
+ * rewritten since, and is current. That happens after a crash between the writes of the two files.
  */
 import { dirname } from 'node:path'
 
@@ -23,16 +22,7 @@ import { identityPath, latestIdentityPath, temporary } from './layout.ts'
 
 const MAX_BYTES = 16 * 1024 * 1024
 
-/**
- * A prefix for the run id in `identity.json`. It keeps the cluster from refusing a node after a downgrade of Concord.
- *
- * A starting node tells the other members the id of its previous run. If they know that another run has already
- * followed that one, the node must have started on an old copy of its data, and they refuse it.
- *
- * Suppose that `identity.json` names run A, and the later runs B and C have written only `identity`. An earlier version
- * would report A, which B has already followed. With the prefix, it reports `~A`, which B has not followed.
- * COMPAT(data, b806cff)
- */
+/** Earlier versions put this before the run id in `identity.json`. COMPAT(data, 17513048) */
 const MARK = '~'
 
 /**
@@ -61,7 +51,7 @@ export async function writeIdentity(disk: Disk, dir: string, content: IdentityFi
     const { run } = content
     // `closed: true` would say that the Raft log ends where this run ended. That would become wrong, because later runs
     // append to the log without rewriting this file.
-    base = encodeIdentity({ ...content, run: run && { ...run, id: `${MARK}${run.id}`, closed: false } })
+    base = encodeIdentity({ ...content, run: run && { ...run, closed: false } })
     await replaceFile(disk, identityPath(dir), base)
   }
   await replaceFile(disk, latestIdentityPath(dir), encodeIdentity({ ...content, follows: checksumIn(base) }))
@@ -69,21 +59,21 @@ export async function writeIdentity(disk: Disk, dir: string, content: IdentityFi
 
 /**
  * Whether `identity.json`, which contains `base`, can stay as it is when the identity changes to `content`. It can if
- * an earlier version would still start safely with it. COMPAT(data, b806cff)
+ * a node that has lost `identity` would still start safely with it.
  *
  * That requires all of the following:
  *
  * - The fields that `lasting` returns are unchanged.
  * - The stored `promisedMs` is at least the new value. It is the time for which a node must grant no vote after a
  *   start, because of a promise to a leader.
- * - The stored run id, if there is one, begins with `MARK`.
+ * - It does not say that the last run was closed.
  */
 function suffices(base: IdentityFile, content: IdentityFile): boolean {
   const { promisedMs = 0 } = content.identity
   return (
     JSON.stringify(lasting(base)) === JSON.stringify(lasting(content)) &&
     (base.identity.promisedMs ?? 0) >= promisedMs &&
-    (base.run === null || base.run.id.startsWith(MARK))
+    base.run?.closed !== true
   )
 }
 
@@ -92,12 +82,12 @@ function suffices(base: IdentityFile, content: IdentityFile): boolean {
  * Among other things, they say who owns the directory, whether a node may start on it, whether it must have a log, and
  * whether a power failure can have lost writes.
  *
- * These fields are left out: COMPAT(data, b806cff)
+ * These fields are left out:
  *
- * - `promisedMs` and `run.id`, because `suffices` checks them separately.
+ * - `promisedMs` and `run.closed`, because `suffices` checks them separately.
  * - `run.bootId`, which tells whether the machine has been restarted since. An outdated value only makes a node suspect
  *   a power failure when there was none.
- * - The remaining fields, which are merely informative, or are unknown to earlier versions.
+ * - The remaining fields, without which a node can start.
  */
 const lasting = ({ identity, run, hasLog, dirtyRelaxed }: IdentityFile): unknown => {
   const {

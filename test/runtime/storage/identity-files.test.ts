@@ -1,4 +1,4 @@
-// Earlier versions read `identity.json`, and tools that restart applications watch it.
+// A node that has lost `identity` reads `identity.json`, and tools that restart applications watch that file.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -44,7 +44,7 @@ test('starts, stops and failures do not change identity.json', async () => {
   assert.deepEqual(await contentOf(disk), before)
 })
 
-test('identity.json contains what an earlier version needs: the node, its lease and its fsync mode', async () => {
+test('identity.json contains what a start needs: the node, its lease and its fsync mode', async () => {
   const disk = new CrashDisk()
   const one = await run(disk, 1)
   await one.storage.identity.update({ clusterName: 'a', promisedMs: 3000 })
@@ -55,7 +55,6 @@ test('identity.json contains what an earlier version needs: the node, its lease 
   const { identity, run: last, hasLog } = decodeIdentity(await contentOf(disk), BASE)
   assert.deepEqual([identity.clusterName, identity.promisedMs, hasLog], ['a', 3000, true])
   assert.deepEqual([last?.fsync, last?.bootId, last?.closed], ['interval', 'boot-2', false])
-  assert.notEqual(last?.id, two.runId, 'members know the runs that continued from it')
 })
 
 test('identity.json wins if identity is missing or outdated', async () => {
@@ -69,14 +68,13 @@ test('identity.json wins if identity is missing or outdated', async () => {
   await two.storage.close(true)
 
   const older = decodeIdentity(base, BASE)
-  replaceFile(disk, BASE, encodeIdentity({ ...older, run: { ...older.run!, id: 'of-an-earlier-version' } }))
+  replaceFile(disk, BASE, encodeIdentity({ ...older, run: { ...older.run!, id: '~of-an-earlier-version' } }))
   const three = await run(disk, 3)
   assert.equal(three.previousRunId, 'of-an-earlier-version')
   await three.storage.close(true)
   const four = await run(disk, 4)
   assert.equal(four.previousRunId, three.runId)
   await four.storage.close(true)
-  assert.notEqual(decodeIdentity(await contentOf(disk), BASE).run?.id, 'of-an-earlier-version')
 })
 
 test('damage in the second identity file is refused, with its name', async () => {
