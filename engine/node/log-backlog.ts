@@ -1,5 +1,5 @@
 /**
- * Measures the "backlog": the applied log that no snapshot covers yet. A restart loads all of it into memory, so its
+ * Measures the "backlog": the applied log that no snapshot covers yet. A restart replays all of it, so its
  * size has two bounds:
  *
  * - At the "threshold", which is the option `snapshot.logBytes`, a snapshot is due.

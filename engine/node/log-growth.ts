@@ -11,10 +11,10 @@ import type { RecoveryCost } from './recovery-cost.ts'
 /** The log may reach this share of the size of the data. */
 const SHARE_OF_DATA = 1 / 2
 /**
- * A start loads the whole log into memory, and the next start may be in a smaller container. This much log fits beside
- * the data in a container of the size that docs/deploy.md recommends.
+ * `concord fsck` and `concord recover` load the whole log into memory. This much log fits beside the data in a
+ * container of the size that docs/deploy.md recommends.
  */
-const FITS_AT_START = { baseBytes: 256 * 1024 * 1024, shareOfData: 1 / 5 }
+const FITS_IN_MEMORY = { baseBytes: 256 * 1024 * 1024, shareOfData: 1 / 5 }
 /** The log may take this share of what each quota leaves free. The rest is for writes that arrive during the snapshot. */
 const SHARE_OF_FREE_QUOTA = 1 / 4
 /** The heap that a node needs for an entry of the log. The entry's data is outside of the heap. */
@@ -29,7 +29,7 @@ export function mayLogGrow(
   const { usedBytes, quotaBytes, heapUsedBytes, heapQuotaBytes } = memory.measureStatus()
   const mostLogBytes = Math.min(
     usedBytes * SHARE_OF_DATA,
-    FITS_AT_START.baseBytes + usedBytes * FITS_AT_START.shareOfData,
+    FITS_IN_MEMORY.baseBytes + usedBytes * FITS_IN_MEMORY.shareOfData,
     (quotaBytes - usedBytes) * SHARE_OF_FREE_QUOTA,
   )
   const mostHeapBytes = (heapQuotaBytes - heapUsedBytes) * SHARE_OF_FREE_QUOTA

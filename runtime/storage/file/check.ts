@@ -121,7 +121,7 @@ export function logOf(
   dir: string,
   { identity, hasLog, run }: IdentityFile,
   snapshotIndex: Index,
-  options: Pick<Expected, 'dropsCoveredData'> = {},
+  options: Pick<Expected, 'dropsCoveredData' | 'mostLoadedBytes'> = {},
 ): Promise<ReadLog> {
   const { clusterId, incarnation } = identity
   // `run` describes the last start of the node. If the node then stopped cleanly, the end of the log must show that.

@@ -23,10 +23,13 @@ test('a node with the usual plugins fills up, is killed, and starts again within
   }
   const work = `
     void (async () => { for await (const _ of db.watch({ prefix: 'files/' })); })().catch(() => {})
-    await overwrite(24, 24, 1_000_000)
+    await overwrite(240, 240, 100_000)
     const small = (batch) => Array.from({ length: 500 }, (_, at) => ({ key: batch + '/' + at, value: 'v'.repeat(200) }))
     for (let batch = 0; (await db.putMany(small(batch)).catch(unless('MEMORY_FULL'))) !== true; batch++);
-    await overwrite(300, 24, 1_000_000)`
+    const value = randomBytes(100_000)
+    const burst = Array.from({ length: 600 }, (_, at) => db.put('files/' + (at % 240), value).catch(unless('OVERLOADED')))
+    if (!(await Promise.all(burst)).includes(true)) throw new Error('a burst of 60 MB was queued')
+    await overwrite(1200, 240, 100_000)`
   const before = await runInContainer(LIMIT_MIB, config, work)
   const after = await runInContainer(LIMIT_MIB, config)
   t.diagnostic(`ran within ${before.peakMiB} MiB, and started within ${after.peakMiB} MiB`)
