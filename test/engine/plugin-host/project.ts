@@ -128,7 +128,7 @@ function typecheck(dir: string, files: readonly string[]): string[] {
   ])
   const compilerOptions = {
     target: 'es2024',
-    lib: ['es2024', 'esnext.disposable'],
+    lib: ['es2026', 'esnext.disposable'],
     module: 'nodenext',
     strict: true,
     exactOptionalPropertyTypes: true,
