@@ -1,7 +1,7 @@
 // Clients and nodes before 0.1.4 are refused, and those of 0.1.4 find what they need.
 
 import assert from 'node:assert/strict'
-import { readdir, writeFile } from 'node:fs/promises'
+import { readFile, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect, open } from '../../../runtime/index.ts'
@@ -33,6 +33,28 @@ test('a node that is too old is refused at the first attempt, and gets no reques
   for (const call of [() => lazy.put('a', 1), () => lazy.ready(), () => lazy.watch({}).next()])
     await assert.rejects(call, refusalOf('the node'))
   assert.equal(seen.requests, 0)
+})
+
+test('a shared process sends no claim to an owner that is too old, but replaces one that is gone', async (t) => {
+  let hellos = 0
+  const running = await fakeNode(
+    t,
+    () => undefined,
+    async () => void hellos++,
+    { version: '0.1.3' },
+  )
+  const gone = await temporary(t)
+  const endpoint = { ...JSON.parse(await readFile(join(running, 'endpoint'), 'utf8')), version: '0.1.3' }
+  await writeFile(join(running, 'endpoint'), JSON.stringify(endpoint))
+  const stale = { ...endpoint, dir: gone, path: join(gone, 'endpoint.sock') }
+  await writeFile(join(gone, 'endpoint'), JSON.stringify(stale))
+  const openIn = (dir: string) => open({ storage: { dir }, shared: true, log: { level: 'silent' } })
+
+  await assert.rejects(openIn(running), refusalOf('the node'))
+  assert.equal(hellos, 0)
+  const db = await openIn(gone)
+  atEnd(t, () => db.close())
+  assert.equal(db.isOwner, true)
 })
 
 test('a client passes over a node that is too old', async (t) => {
