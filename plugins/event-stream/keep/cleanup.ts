@@ -12,6 +12,7 @@
  * - `removeAbandoned`: the key was deleted 30 days ago, or no member has kept its prefix for that long.
  * - `evict`: the versions take more memory than they are allowed.
  */
+import { provenAges } from '../../../engine/helpers/ages.ts'
 import type { Revision } from '../../../engine/plugin.ts'
 import { hasPrefix, type VersionTable } from './table.ts'
 import { isRemoval, retained, weightOf } from './versions.ts'
@@ -52,16 +53,24 @@ export async function eraseCompacted(table: VersionTable, through: Revision = 0)
  * member rewrites the cursors of its prefixes daily, so a prefix with a recent cursor counts as kept.
  *
  * @param ownPrefixes the prefixes that this member keeps.
+ * @param runningMs see `provenAges`, which keeps a wrong date from making versions look old.
  */
 export async function removeAbandoned(
   table: VersionTable,
   ownPrefixes: readonly string[],
   wallMs: number,
+  runningMs: number,
 ): Promise<void> {
-  const isOld = (time = 0): boolean => wallMs - time > ABANDONED_MS
+  const ids: string[] = []
+  const times = table.prefixes().map((prefix) => table.cursor(prefix)!.time)
+  for await (const id of table.ids()) {
+    ids.push(id)
+    times.push(table.versions(id)[0]?.change?.time ?? 0)
+  }
+  const ages = provenAges(times, wallMs, runningMs)
+  const isOld = (time?: number): boolean => time === undefined || (ages.get(time) ?? 0) > ABANDONED_MS
   const isWanted = (prefix: string): boolean =>
     ownPrefixes.includes(prefix) || !isOld(table.cursor(prefix)?.time)
-  const ids = await allIds(table)
   const wanted = [...ownPrefixes, ...table.prefixes().filter(isWanted)]
   await table.update({
     ids,

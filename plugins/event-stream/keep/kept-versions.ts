@@ -15,6 +15,7 @@
  * Versions could instead be saved by the replicated state machine, as part of each write. But that would slow down all
  * writes. It would also change the rules that all members apply, which would prevent the rollback of an upgrade.
  */
+import { SteadyTime } from '../../../engine/helpers/ages.ts'
 import { isTransient, retry } from '../../../engine/helpers/retry.ts'
 import { untilBeat } from '../../../core/base/time.ts'
 import {
@@ -68,6 +69,7 @@ export class KeptVersions {
   #wake: (() => void) | undefined
   /** The monotonic time of the last hourly cleanup, or of the start. */
   #cleanedMs: number
+  readonly #steadyTime: SteadyTime
   #failure: string | undefined
   #loss: { readonly reason: string; readonly atMs: number } | undefined
 
@@ -76,6 +78,7 @@ export class KeptVersions {
     this.#ctx = ctx
     this.#warnings = new LogThrottle(ctx.clock)
     this.#cleanedMs = ctx.clock.monotonicMs()
+    this.#steadyTime = new SteadyTime(ctx.clock)
     const owner: CopierOwner = {
       wake: () => this.#wake?.(),
       lost: (reason) => this.#lost(reason),
@@ -183,6 +186,7 @@ export class KeptVersions {
           table,
           this.#copiers.map(({ prefix }) => prefix),
           clock.wallMs(),
+          this.#steadyTime.elapsedMs(),
         )
         await this.#makeRoom()
         this.#cleanedMs = clock.monotonicMs()

@@ -8,6 +8,7 @@ import { MemberQueries } from '../../../engine/node/member-checks/member-queries
 import { type Context, definePlugin } from '../../../engine/plugin.ts'
 import { historyText } from '../../../plugins/event-stream/history/text.ts'
 import type { Config, Store } from '../../../runtime/index.ts'
+import { systemPorts } from '../../../runtime/system/system-ports.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { fileNode, memoryNode, temporary } from '../../support/node.ts'
@@ -426,6 +427,31 @@ test('the versions of a deleted key, and of a prefix that no member keeps, go af
   assert.deepEqual(await all(), [[1], ['delete', 1], [1]])
   await pass(2)
   assert.deepEqual(await all(), [[1], [], [{ earliest: 1 }]])
+})
+
+test('a wrong date removes no versions, at a start or later', async (t) => {
+  const clock = stopSystemClock(t)
+  const dir = await temporary(t)
+  const first = await fileNode(t, dir, { plugins: keeping() })
+  await first.put('flags/gone', 1)
+  await first.delete('flags/gone')
+  await displace(first)
+  await first.close()
+  const { wallMs } = { ...systemPorts.clock }
+  let years = 1
+  systemPorts.clock.wallMs = () => wallMs() + years * 365 * DAY_MS
+  const db = await fileNode(t, dir, { plugins: keeping() })
+  await db.ready()
+  for (; years <= 2; years++) {
+    await clock.advance(2 * 3_600_000)
+    await db.put(`flags/${years}`, 1)
+    await displace(db)
+    await until('a round has ended', async () => {
+      await clock.advance(100)
+      return (await db.history({ key: `flags/${years}` })).changes.length > 0
+    })
+    assert.deepEqual(await wholeHistory(db, 'flags/gone'), ['delete', 1])
+  }
 })
 
 test('a history shows no gap while the node has yet to save another key', async (t) => {
