@@ -52,9 +52,9 @@ export function withConditionHeaders(offered: OfferedRoute): OfferedRoute {
 async function handleIf(route: Route, call: RouteCall): Promise<unknown> {
   let accepted = acceptedRevisions(call)
   if (accepted === undefined) return route.handle(call)
-  const body = call.body as { readonly key: string; ifRevision?: number }
+  const body = call.body as { readonly key: string; ifRevision?: number | null }
   // The condition in the body must hold as well.
-  if (body.ifRevision !== undefined)
+  if (typeof body.ifRevision === 'number')
     accepted = [accepts(accepted, body.ifRevision) ? body.ifRevision : NO_REVISION]
   if (accepted === '*' && call.headers['idempotency-key'] !== undefined) {
     // A retry would compare with a newer revision, so the store would take it for another request.
