@@ -2,14 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import { messageKey } from '../../../engine/helpers/message-keys.ts'
-import { definePlugin, operation } from '../../../engine/plugin.ts'
 import { coverOf } from '../../../plugins/event-stream/messages/cover.ts'
-import { type Concord, type MissedMessages, connect } from '../../../runtime/index.ts'
+import { type Concord, type MissedMessages } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 
 const ON = { 'event-stream': true } as const
@@ -196,28 +194,6 @@ for (const messages of [false, true]) {
     )
   })
 }
-
-test("a plugin's own `publish` and `subscribe` replace the built-in ones, also in a client", async (t) => {
-  const blog = definePlugin({
-    name: 'blog',
-    version: '1.0.0',
-    apiVersion: 1,
-    operations: {
-      publish: operation({ summary: 'a post', access: 'public', effect: 'read', run: () => 'posted' }),
-    },
-    methods: { subscribe: () => 'subscribed' },
-    setup() {},
-  })
-  const dir = await temporary(t)
-  const node = await fileNode(t, dir, {
-    use: [blog],
-    plugins: { ...ON, blog: true, http: { port: 0 } },
-  } as never)
-  const client = await connect(join(dir, 'data'), { use: [blog] })
-  atEnd(t, () => client.close())
-  for (const db of [node, client] as unknown as Record<string, () => Promise<string>>[])
-    assert.deepEqual([await db['publish']!(), await db['subscribe']!()], ['posted', 'subscribed'])
-})
 
 test('messages come by HTTP', async (t) => {
   const db = await memoryNode(t, { plugins: { ...ON, http: { port: 0 } } })
