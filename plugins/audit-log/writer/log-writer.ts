@@ -262,7 +262,7 @@ export class LogWriter {
   /** Removes the files of this log whose retention period has expired, and those beyond `maxBytes`. */
   cleanup(nowMs: number): Removed {
     this.#openLog()
-    if (nowMs - this.#newestMs >= IDLE_MS) {
+    if (Math.abs(nowMs - this.#newestMs) >= IDLE_MS) {
       this.#newestMs = nowMs
       this.#waiting.lists.push([ownEntry('audit.idle', nowMs, {})])
     }

@@ -197,7 +197,7 @@ describe('the next thread', () => {
     const { resumption } = last().start
     assert.deepEqual(
       { ...resumption, batches: resumption!.batches.map(keysIn) },
-      { after: 7, ownEntries: 1, batches: [['2/0', '2/1'], ['4/0']] },
+      { after: 7, ownEntries: 2, batches: [['2/0', '2/1'], ['4/0']] },
     )
     heard.length = 0
     writer.post(entries(5, 1))

@@ -200,16 +200,16 @@ describe('verify', () => {
 
   test('accepts that retention has removed files, and only these', async (t) => {
     const dir = await threeFiles(t)
-    const later = NOON + 91 * DAY_MS
-    const writer = writerFor(dir, { nowMs: later })
+    const later = NOON + 3 * DAY_MS
+    const writer = writerFor(dir, { nowMs: later, retentionDays: 2 })
     writer.append(puts(['k'], later))
     assert.deepEqual(writer.cleanup(later).removed, [FIRST, SECOND, THIRD])
     assert.deepEqual(await found(dir), ['intact'])
-    assert.equal((await verify(dir, [])).from, '2026-05-02T12:00:00.000Z')
+    assert.equal((await verify(dir, [])).from, '2026-02-03T12:00:00.000Z')
     writer.rotate(later)
     writer.append(puts(['l'], later))
     writer.close()
-    await rm(join(dir, 'audit_2026-05-02.jsonl'))
+    await rm(join(dir, 'audit_2026-02-03.jsonl'))
     assert.deepEqual(await found(dir), ['altered', 'missing 1-14'])
   })
 

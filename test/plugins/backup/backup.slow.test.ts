@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { type TestContext, suite, test } from 'node:test'
 
 import { pino } from 'pino'
+import { withKey } from '../../../plugins/backup/format/keyring.ts'
 import { directoryPlace } from '../../../plugins/backup/targets/directory-place.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { resolveConfig } from '../../../runtime/config/index.ts'
@@ -195,6 +196,23 @@ suite('a backup', () => {
     await assert.rejects(opened(t, join(dir, 'three'), { keyFile }), { code: 'CONFIG_INVALID', message })
     await writeFile(keyFile, ' '.repeat(20))
     await assert.rejects(opened(t, join(dir, 'four'), { keyFile }), { code: 'CONFIG_INVALID' })
+  })
+
+  test('gets the same key from a key file as in every earlier version', async (t) => {
+    const keyFile = join(await temporary(t), 'key')
+    const text = 'sixteen or more: ü'
+    const utf16 = Buffer.from(`\ufeff${text}`, 'utf16le')
+    const binaries = [
+      Buffer.from(text, 'latin1'),
+      Buffer.from('no byte order mark', 'utf16le'),
+      utf16.subarray(0, -1),
+    ]
+    const texts = [Buffer.from(`\ufeff${text}`), utf16, Buffer.from(utf16).swap16()]
+    for (const bytes of [...texts, ...binaries]) {
+      await writeFile(keyFile, bytes)
+      const { key } = await withKey({ keyFile, oldKeys: [] } as never, { warn: () => undefined })
+      assert.equal(key, texts.includes(bytes) ? text : bytes.toString('latin1'))
+    }
   })
 
   test('is readable whatever whitespace surrounds the key', async (t) => {
