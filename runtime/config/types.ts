@@ -242,11 +242,11 @@ export interface LimitsOptions {
    */
   readonly entryBytes?: number | undefined
   /**
-   * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. Open transaction functions may keep the same amount of old values again. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. Open transaction functions may keep the same amount of old values again. With less than 2 GiB of memory, the default is 1/32 of the memory. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly iteratorBytes?: number | undefined
   /**
-   * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit. In a cluster, it also limits the committed writes that a member has not applied yet. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit. In a cluster, it also limits the committed writes that a member has not applied yet. With less than 2 GiB of memory, the default is 1/32 of the memory. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly queueBytes?: number | undefined
   /**
@@ -254,7 +254,7 @@ export interface LimitsOptions {
    */
   readonly readBytes?: number | undefined
   /**
-   * The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as the memory of the container or machine allows. (1 048 576 to 1 099 511 627 776; bytes)
+   * The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as half of the memory of the container or machine allows, which leaves the other half to your application. `concord start` counts on all of the memory. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly memoryBytes?: number | undefined
   /**
@@ -297,7 +297,7 @@ export interface RaftOptions {
  */
 export interface SnapshotOptions {
   /**
-   * The node takes a new snapshot of its data when its log of writes has grown by this many bytes. If you do not set this option, a large store lets its log grow further, as far as memory and disk space allow. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
+   * The node takes a new snapshot of its data when its log of writes has grown by this many bytes. If you do not set this option, a large store lets its log grow further, as far as memory and disk space allow. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load. For a member of a cluster with `storage: "memory"`, the default is at most 1/32 of the memory. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
    */
   readonly logBytes?: number | undefined
   /**
@@ -553,11 +553,11 @@ export interface LimitsConfig {
    */
   readonly entryBytes: number
   /**
-   * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. Open transaction functions may keep the same amount of old values again. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * An `entries()` iterator sees the data as it was when the iterator started, so the node keeps the old values of keys that change meanwhile. This option limits the memory for those old values. Above the limit, the oldest iterator fails with `SNAPSHOT_TOO_OLD`. The error has a key in `details.cursor`, and you can start a new iterator after that key. Open transaction functions may keep the same amount of old values again. With less than 2 GiB of memory, the default is 1/32 of the memory. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly iteratorBytes: number
   /**
-   * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit. In a cluster, it also limits the committed writes that a member has not applied yet. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
+   * The maximum total size of the writes that are queued for the node's log. When this queue is full, new writes are refused with `OVERLOADED`. A plugin may have to process a write before it enters this queue. Those writes wait in a separate queue, which has the same size limit. In a cluster, it also limits the committed writes that a member has not applied yet. With less than 2 GiB of memory, the default is 1/32 of the memory. (default 67108864; 1 048 576 to 4 294 967 296; bytes)
    */
   readonly queueBytes: number
   /**
@@ -565,7 +565,7 @@ export interface LimitsConfig {
    */
   readonly readBytes?: number | undefined
   /**
-   * The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as the memory of the container or machine allows. (1 048 576 to 1 099 511 627 776; bytes)
+   * The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as half of the memory of the container or machine allows, which leaves the other half to your application. `concord start` counts on all of the memory. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly memoryBytes?: number | undefined
   /**
@@ -608,7 +608,7 @@ export interface RaftConfig {
  */
 export interface SnapshotConfig {
   /**
-   * The node takes a new snapshot of its data when its log of writes has grown by this many bytes. If you do not set this option, a large store lets its log grow further, as far as memory and disk space allow. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
+   * The node takes a new snapshot of its data when its log of writes has grown by this many bytes. If you do not set this option, a large store lets its log grow further, as far as memory and disk space allow. To keep restarts fast, it takes one earlier if the log would take longer to replay than a snapshot would take to load. For a member of a cluster with `storage: "memory"`, the default is at most 1/32 of the memory. (default 67108864; 1 048 576 to 17 179 869 184; bytes)
    */
   readonly logBytes: number
   /**
