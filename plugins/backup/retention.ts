@@ -8,7 +8,7 @@
  * three stay. A successful verification is remembered for a week (`VERIFIED_MS`).
  *
  * A wrong date must not make backups look old. So the rules use the dates that the catalogue has corrected, and a jump
- * of the date adds nothing to an age (see ages.ts).
+ * of the date adds nothing to an age (see `provenAges`).
  *
  * A "run" applies the rules once. A scheduled run is the one that follows a scheduled backup.
  *

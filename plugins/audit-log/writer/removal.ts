@@ -19,7 +19,7 @@ export function filesBeyond(files: readonly LogFile[], bytes: number): LogFile[]
 }
 
 /**
- * Returns how many of the oldest files are older than `retentionDays`. A wrong date does not age them (see ages.ts).
+ * Returns how many of the oldest files are older than `retentionDays`. A wrong date does not age them (see `provenAges`).
  *
  * @param lastMs the time of the last entry of each file, the oldest file first.
  */
