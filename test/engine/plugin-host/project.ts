@@ -128,7 +128,8 @@ function typecheck(dir: string, files: readonly string[]): string[] {
   ])
   const compilerOptions = {
     target: 'es2024',
-    lib: ['es2026', 'esnext.disposable'],
+    // The sources need a newer library than the published types.
+    lib: [isBuilt() ? 'es2024' : 'es2026', 'esnext.disposable'],
     module: 'nodenext',
     strict: true,
     exactOptionalPropertyTypes: true,
