@@ -16,7 +16,7 @@ const attempts = new WeakMap<ReplicatedLog, Map<number, Attempt>>()
  * @throws `UNSUPPORTED`, `NOT_READY` - the member that the error names is too old, or does not answer. Also the errors
  *   of a read; the outcome is always `not-applied`.
  */
-export async function requireApplyVersion(
+async function requireApplyVersion(
   log: ReplicatedLog,
   version: number,
   feature: string,

@@ -7,16 +7,13 @@
  * is a number in the replicated state. A member that applies a new compacted revision, say 500, deletes its history up
  * to and including revision 500.
  *
- * A call has three steps:
- * 1. It checks that all members that answer support compaction (`checkVersions`).
- * 2. It writes the new compacted revision through the replicated log (`raise`).
- * 3. It polls the members until all that answer report that they have compacted (`confirm`).
+ * A call writes the new compacted revision through the replicated log (`raise`). It then polls the members until all
+ * that answer report that they have compacted (`confirm`).
  */
-import type { MemberStatus } from '../../../core/api/status.ts'
 import { invalidArgument } from '../../../core/base/arguments.ts'
 import { isTransient, retry } from '../../helpers/retry.ts'
 import { sleep } from '../../../core/base/time.ts'
-import { ConcordError, messageOf } from '../../../core/errors.ts'
+import { ConcordError } from '../../../core/errors.ts'
 import {
   COMPACTED_KEY,
   HISTORY_SPACE,
@@ -67,7 +64,6 @@ export async function compactHistory(
   // the store is at 100. A watch that has seen 90 is up to date. But if the history were compacted through 100, the
   // watch would seem to have missed the revisions 91 to 100.
   const through = Math.min(revision, log.changeLog?.head.lastChange ?? newest)
-  checkVersions(await log.memberStates(deadline))
   // Raising the revision twice does no harm, so an attempt with an unknown outcome is retried too. `RIGHTS_CHANGED`
   // means that permissions changed after the caller was checked, and the next attempt checks the caller again.
   const mayRetry = (error: unknown): boolean =>
@@ -120,25 +116,10 @@ async function confirm(
     // would wrongly succeed.
     const members = await log.memberStates({ ...deadline, deadlineMs: clock.monotonicMs() + TIMEOUT_MS })
     if (log.isStopped) throw new ConcordError('STOPPED', 'the node has stopped', { outcome: 'unknown' })
-    try {
-      // Check again, because a member may answer now that did not before. The write has already been made, so the error
-      // must not say that nothing was applied.
-      checkVersions(members)
-    } catch (cause) {
-      throw new ConcordError('UNSUPPORTED', messageOf(cause), { outcome: 'unknown', cause })
-    }
-    const late = members.find(({ state }) => state !== null && state.compactedRevision! < through)
+    const late = members.find(({ state }) => state !== null && (state.compactedRevision ?? 0) < through)
     if (late === undefined) return members.filter(({ state }) => state === null).map(({ name }) => name)
     if (clock.monotonicMs() < deadline.deadlineMs) continue
     const text = `compactHistory: the compaction is committed, but ${late.name} has not carried it out within ${TIMEOUT_MS / 1000} s. Call again to wait for it`
     throw new ConcordError('TIMEOUT', text, { retryable: true, details: { member: late.name } })
   }
-}
-
-/** Throws `UNSUPPORTED` if a member answers without a `compactedRevision`, which means that it cannot compact. */
-function checkVersions(members: readonly MemberStatus[]): void {
-  const old = members.find(({ state }) => state !== null && state.compactedRevision === undefined)
-  if (old === undefined) return
-  const text = `compactHistory: the version of ${old.name} cannot compact its history, and would still serve it. Update every member, learners too`
-  throw new ConcordError('UNSUPPORTED', text, { details: { member: old.name } })
 }

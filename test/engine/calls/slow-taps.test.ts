@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { type OperationCall, definePlugin } from '../../../engine/plugin.ts'
-import type { Config, Store } from '../../../runtime/index.ts'
+import type { Store } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { slowTap } from '../../support/slow-tap.ts'
 import { call, declared, pluginOf } from '../plugin-host/surfaces.ts'

@@ -4,8 +4,7 @@ import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { inspect } from 'node:util'
-import { MemberQueries } from '../../../engine/node/member-checks/member-queries.ts'
-import { definePlugin, operation } from '../../../engine/plugin.ts'
+import { definePlugin } from '../../../engine/plugin.ts'
 import type { Config, Store } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { keeper, plainOf, readTo } from '../../engine/change-log/node.ts'
@@ -224,32 +223,6 @@ test('a retry that a hook refuses does not get a value that was replaced', async
   await db.compactHistory()
   isFrozen = true
   await assert.rejects(call(), { code: 'COMPACTED', outcome: 'unknown' })
-})
-
-test('beside a member of a version that cannot compact, the call is refused with its name', async (t) => {
-  const { db, other } = await threeNodes(t)
-  await storeByMistake(db)
-  const state = Object.getOwnPropertyDescriptor(MemberQueries.prototype, 'state')!
-  t.mock.getter(MemberQueries.prototype, 'state', function (this: MemberQueries) {
-    const { compactedRevision, ...rest } = state.get!.call(this) as MemberQueries['state']
-    return rest.role === 'leader' ? { ...rest, compactedRevision } : rest
-  })
-  const members = await db.cluster.status()
-  const member = members.find(({ leader }) => !leader)!.name
-  await assert.rejects(db.compactHistory(), {
-    code: 'UNSUPPORTED',
-    outcome: 'not-applied',
-    details: { member },
-  })
-  assert.equal((await other.db.history({ key })).changes.length, 2)
-})
-
-test('an operation of another plugin keeps the name compactHistory', async (t) => {
-  const compactHistory = operation({ summary: 'its own', access: 'public', effect: 'read', run: () => 'own' })
-  const definition = { name: 'other', version: '1.0.0', apiVersion: 1, setup() {} } as const
-  const use = [definePlugin({ ...definition, operations: { compactHistory } })]
-  const db = await memoryNode(t, { use, plugins: { ...plugins, other: true } as never })
-  assert.equal(await db.compactHistory(), 'own')
 })
 
 test('a member that restarts without a leader does not serve the deleted value from its snapshot', async (t) => {

@@ -22,8 +22,6 @@ export interface Orders {
   readonly burstKeys: number
   readonly watches: number
   readonly isShort: boolean
-  /** Whether all members have the plugin `coordination`. */
-  readonly hasCoordination: boolean
   /** By how much its wall clock is ahead; negative: behind. */
   readonly wallOffsetMs: number
 }
@@ -47,8 +45,9 @@ const START_MS = 120_000
 /** The pid of the process to kill during the next restore. */
 let victim: number | undefined
 
-const { name, entry, token, role, isOperator, burstKeys, watches, isShort, hasCoordination, wallOffsetMs } =
-  JSON.parse(process.argv[2]!) as Orders
+const { name, entry, token, role, isOperator, burstKeys, watches, isShort, wallOffsetMs } = JSON.parse(
+  process.argv[2]!,
+) as Orders
 const say = (report: Report): void => void process.send!(report, () => {})
 const violation = (message: string): void => say({ kind: 'violation', message })
 const observe = (observation: Observation): void => say({ kind: 'observation', observation })
@@ -74,8 +73,7 @@ const withCoordination = (config: Concord.Config): Concord.Config => ({
   use: [observer],
   plugins: { ...config.plugins, coordination: true, observer: true } as Concord.Config['plugins'],
 })
-const node =
-  'config' in role ? await open(hasCoordination ? withCoordination(role.config) : role.config) : undefined
+const node = 'config' in role ? await open(withCoordination(role.config)) : undefined
 await node?.ready({ timeoutMs: START_MS })
 const store = 'config' in role ? node! : await connect(role.connectTo, { token, timeoutMs: START_MS })
 const db = store.with({ token })
@@ -97,7 +95,7 @@ const workload = new Workload(db, {
   watches,
   isShort,
   violation,
-  observe: hasCoordination ? observe : undefined,
+  observe,
   observeSchedule: reportSchedule,
 })
 const sayCounts = (): void => say({ kind: 'counts', counts: workload.counts })

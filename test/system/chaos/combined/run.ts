@@ -5,7 +5,6 @@
  * On PostgreSQL, two of the three members reach the server through PgBouncer, and there is no client by socket.
  */
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -144,7 +143,7 @@ async function play(fleet: Fleet, { seed, seconds, from, isOnPostgres, tell }: C
   await fleet.requireOwedRuns()
   await fleet.askAll('check')
   await inTime('closing', fleet.endAll('SIGTERM'))
-  fleet.coordination?.check(true)
+  fleet.coordination.check(true)
   fleet.schedule.check(true)
 }
 
@@ -183,8 +182,7 @@ class Fleet {
   readonly violations: string[] = []
   /** What this process has done or received. */
   readonly own = { scrapes: 0, exports: 0, faults: 0, runnersKilled: 0, restoresUnderFault: 0 }
-  /** Undefined during an upgrade from a version without schedules. */
-  readonly coordination: CoordinationChecker | undefined
+  readonly coordination = new CoordinationChecker()
   readonly schedule = new ScheduleChecker()
   readonly #required: readonly string[]
   readonly #dir: string
@@ -207,10 +205,8 @@ class Fleet {
     { seed, burstKeys, isShort, from }: CombinedPlan,
   ) {
     this.#clocks = new Stream(seed, 'clocks')
-    const hasSchedules = from === undefined || existsSync(join(from, 'plugins/coordination/schedules'))
-    this.coordination = hasSchedules ? new CoordinationChecker() : undefined
     this.#required = REQUIRED.concat(
-      hasSchedules ? REQUIRED_OF_COORDINATION : [],
+      REQUIRED_OF_COORDINATION,
       from === undefined ? REQUIRED_OF_FAULTS : [],
       isShort ? ['fullBursts'] : [],
     )
@@ -274,14 +270,13 @@ class Fleet {
       burstKeys: this.#burstKeys,
       watches: this.#watches,
       isShort: this.#isShort,
-      hasCoordination: this.coordination !== undefined,
-      wallOffsetMs: this.coordination ? Math.round(this.#clocks.between(-SKEW_MS, SKEW_MS)) : 0,
+      wallOffsetMs: Math.round(this.#clocks.between(-SKEW_MS, SKEW_MS)),
     }
     const application = new ApplicationProcess(
       orders,
       this.#dir,
       (message) => this.violations.push(message),
-      (observation) => this.coordination?.observe(observation),
+      (observation) => this.coordination.observe(observation),
       (observation) => {
         this.schedule.observe(observation)
         if (observation.kind === 'started' && observation.isLong) this.#onLongRun?.(name)
