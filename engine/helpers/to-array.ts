@@ -1,12 +1,13 @@
 /** Collects the records of a stream in an array of bounded size: decoded values are on the heap of the application. */
 import { isMap, isSet } from 'node:util/types'
-import { MAX_DEPTH, RECORD_DEPTH } from '../../core/codec/format.ts'
 import { ConcordError } from '../../core/errors.ts'
 
 /** Maximum size of the records in one array. */
 const MAX_LIST_BYTES = 32 * 1024 * 1024
 /** Memory for a record in addition to its content. */
 const OVERHEAD_BYTES = 100
+/** Far more levels than the store accepts, and few enough for the stack. A walk ends here if a value has a cycle. */
+export const MAX_WALKED_DEPTH = 256
 /** An estimate stops at this size, because a few objects that refer to each other many times can stand for terabytes. */
 const MAX_ESTIMATE_BYTES = 64 * 1024 * 1024
 
@@ -49,7 +50,7 @@ function addBytes(countedBytes: number, value: unknown, depth: number): number {
   if (typeof value === 'string') return countedBytes + value.length
   if (typeof value !== 'object' || value === null) return countedBytes + 8
   if (ArrayBuffer.isView(value)) return countedBytes + value.byteLength
-  if (depth > MAX_DEPTH + RECORD_DEPTH) throw new RangeError('a decoded value is never nested so deeply')
+  if (depth > MAX_WALKED_DEPTH) throw new RangeError('a decoded value is never nested so deeply')
   let bytes = countedBytes + 16
   if (Array.isArray(value)) {
     for (let at = 0; at < value.length && bytes <= MAX_ESTIMATE_BYTES; at++)

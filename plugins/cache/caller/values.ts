@@ -1,6 +1,6 @@
 /** Converts and copies the values that libraries return, such as proxies of plain objects, and rows in a subclass of `Array`. */
 import { types } from 'node:util'
-import { MAX_DEPTH } from '../../../core/codec/format.ts'
+import { MAX_WALKED_DEPTH } from '../../../engine/helpers/to-array.ts'
 
 /** Converts an array of a subclass to a plain array, as a node does. A client could not encode it otherwise. */
 export const storable = (value: unknown): unknown =>
@@ -8,7 +8,7 @@ export const storable = (value: unknown): unknown =>
 
 /** A deep copy with plain objects and arrays. Unlike `structuredClone`, it takes proxies, and keeps Buffers. */
 export function copyOf(value: unknown, copies = new Map<object, unknown>(), depth = 0): unknown {
-  if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return value
+  if (typeof value !== 'object' || value === null || depth > MAX_WALKED_DEPTH) return value
   if (copies.has(value)) return copies.get(value)
   if (Buffer.isBuffer(value)) return Buffer.from(value)
   if (types.isUint8Array(value)) return new Uint8Array(value)
