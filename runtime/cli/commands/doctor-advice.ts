@@ -162,7 +162,7 @@ function checkQuota({ members }: Running): Advice[] {
   const limits = members.flatMap(({ name, state }) => (state?.memory ? { name, ...state.memory } : []))
   if (limits.length === 0) return []
   // `capacityBytes` is what the member's container or machine can hold, but it is never less than the quota. So the two
-  // are equal both for the default quota, which is the whole capacity, and for a quota that is too large. Both cases
+  // are equal both for the default quota of `concord start`, and for a quota that is too large. Both cases
   // get the same advice.
   const unlimited = limits.filter(({ quotaBytes, capacityBytes }) => quotaBytes >= capacityBytes)
   const quota = `${Math.floor(Math.min(...limits.map(({ quotaBytes }) => quotaBytes)) / MiB)} MiB`
@@ -173,7 +173,7 @@ function checkQuota({ members }: Running): Advice[] {
       result: adviceUnless(unlimited.length === 0),
       found: names === '' ? quota : `${quota}; the quota of ${names} leaves no memory for anything else`,
       expected: 'less than the container can hold',
-      next: "set limits.memoryBytes to Concord's share of the container or machine. The default suits only a node that runs alone there",
+      next: "set limits.memoryBytes to Concord's share of the container or machine. All of it suits only a node that runs alone there",
     },
   ]
 }
