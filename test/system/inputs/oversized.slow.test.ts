@@ -41,7 +41,7 @@ for (const [where, isClient] of [
         cache: (value) => db.cache('c').getOrSet('a', () => value),
         publish: (value) => db.publish('c', value),
         waitingPut: (value) => Promise.all([db.deleteWhere({ prefix: 'a' }), db.put('a', value)]),
-        where: (where) => db.count({ where }),
+        where: (where) => db.count({ where }).catch(() => db.deleteWhere({ prefix: 'z', where })),
         audit: (metadata) => db.audit.log({ operation: 'test', metadata }),
       }
       const codes = {}
