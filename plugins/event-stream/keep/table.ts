@@ -149,11 +149,12 @@ export class VersionTable {
 
   /**
    * The limit for `state.bytes`. It ignores the disk's quota, because a disk that is full for a moment must not cause
-   * versions to be deleted.
+   * versions to be deleted. Nor must it matter whether an application or `concord start` has opened the store.
    */
   get maxBytes(): number {
-    const { quotaBytes, memoryQuotaBytes = quotaBytes, heapQuotaBytes } = this.#ctx.space.local.memory().store
-    return Math.floor(Math.min(memoryQuotaBytes * SHARE.ofQuota, heapQuotaBytes * SHARE.ofHeapQuota))
+    const { store } = this.#ctx.space.local.memory()
+    const quotaBytes = store.undividedQuotaBytes ?? store.memoryQuotaBytes ?? store.quotaBytes
+    return Math.floor(Math.min(quotaBytes * SHARE.ofQuota, store.heapQuotaBytes * SHARE.ofHeapQuota))
   }
 
   cursor(prefix: string): Cursor | undefined {
