@@ -48,8 +48,8 @@ export interface WholeState {
    * plugin's space. No key changes during that step, or if the restore is refused. Then every member copies
    * its keys and changes the copy. Writes and linearizable reads wait during the second step.
    *
-   * @throws `UNSUPPORTED` - a member runs a version without restores, or a plugin that is too old for its data in `state`.
-   *   `NOT_READY` - a member has not responded for 10 s. `CORRUPTED` - the bytes are not a whole state, or there are none. `VALUE_TOO_LARGE`, `NOT_UNIQUE`,
+   * @throws `UNSUPPORTED` - a member's version of Concord, or of a plugin, is too old for the data in `state`.
+   *   `NOT_READY` - a member that had to be asked about that has not responded for 10 s. `CORRUPTED` - the bytes are not a whole state, or there are none. `VALUE_TOO_LARGE`, `NOT_UNIQUE`,
    *   `RULE_BROKEN` - a key breaks a rule of this cluster. `PLUGIN_FAILED` - a slice fails for a key.
    *   `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile. Also the
    *   errors of `check` and of a write.
@@ -73,8 +73,8 @@ export interface WholeState {
    * those changes replaced. It resolves when every member that answers has done so. The other members do it
    * when they catch up. It is safe to repeat the call.
    *
-   * @throws `INVALID_ARGUMENT` - the store has not reached `revision`. `UNSUPPORTED` - the member that the error names runs a
-   *   version without this call. `TIMEOUT` - no result within 30 s. `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile.
+   * @throws `INVALID_ARGUMENT` - the store has not reached `revision`. `TIMEOUT` - no result within 30 s.
+   *   `UNAUTHORIZED`, `FORBIDDEN` - `token` was revoked meanwhile.
    */
   compactHistory(options?: CompactHistoryOptions): Promise<CompactedHistory>
   /**
@@ -378,7 +378,7 @@ export interface CheckOptions {
 export interface RestoreOptions extends CheckOptions {
   /**
    * Pass `StateReading.applyVersion` here, because members with a lower version could not read the values.
-   * The default is the first version that supports restores.
+   * The default is a version that every member supports.
    */
   readonly applyVersion?: number | undefined
   /**
