@@ -201,7 +201,6 @@ export interface CompactHistoryMethod {
    * safe to repeat the call. The caller needs the permission `admin`.
    *
    * @throws `INVALID_ARGUMENT` - the store has not reached that revision yet. Nothing is deleted.
-   * @throws `UNSUPPORTED` - a member runs a version of Concord that lacks this call. The error names the member.
    * @throws `TIMEOUT` - a reachable member did not finish within 30 seconds. The history may or may not be deleted.
    * @throws the other errors of `db.put`.
    */

@@ -4,7 +4,6 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { test, type TestContext } from 'node:test'
-import { MemberQueries } from '../../../engine/node/member-checks/member-queries.ts'
 import { type Context, definePlugin } from '../../../engine/plugin.ts'
 import { historyText } from '../../../plugins/event-stream/history/text.ts'
 import type { Config, Store } from '../../../runtime/index.ts'
@@ -234,14 +233,8 @@ test('compactHistory erases kept versions, whenever it meets a copy', async (t) 
 test('a compactHistory that is refused has erased nothing, or says that it may have', async (t) => {
   const plugins = { ...keeping(), auth: { embedded: 'trusted' } } as const
   const { cluster, db, age } = await simulated(t, { plugins }, 3)
-  const memberState = Object.getOwnPropertyDescriptor(MemberQueries.prototype, 'state')!
-  const older = t.mock.getter(MemberQueries.prototype, 'state', function (this: MemberQueries) {
-    return { ...memberState.get!.call(this), compactedRevision: undefined }
-  })
   for (const value of [1, 2]) await db.put(key, value)
   await age(db)
-  await assert.rejects(db.compactHistory(), { code: 'UNSUPPORTED', outcome: 'not-applied' })
-  older.mock.restore()
   await assert.rejects(db.compactHistory({ revision: 1e9 }), { outcome: 'not-applied' })
   assert.deepEqual(await wholeHistory(db, key), [2, 1])
 
