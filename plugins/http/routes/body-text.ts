@@ -31,7 +31,7 @@ export function decodeBody(
 export function refuseOtherCharset(contentType = ''): void {
   const charset = charsetOf(contentType)
   if (mediaType(contentType) === 'application/octet-stream') return
-  if (!/^(utf-?8|us-ascii)$/.test(charset)) throw unsupportedCharset(charset)
+  if (!/^utf-?8$/.test(charset)) throw unsupportedCharset(charset)
 }
 
 /** The charset in lower case. Default: `utf-8`. */
@@ -39,7 +39,9 @@ function charsetOf(contentType = ''): string {
   const at = contentType.indexOf(';')
   // Only the parameters are parsed, because `MIMEType` would throw for an invalid type.
   const charset = at < 0 ? null : new MIMEType(`text/plain${contentType.slice(at)}`).params.get('charset')
-  return charset?.toLowerCase() ?? 'utf-8'
+  // ASCII is a part of UTF-8. `TextDecoder` would read it as Windows-1252, and so accept any byte.
+  if (charset === null || /^(?:us-)?ascii$/i.test(charset)) return 'utf-8'
+  return charset.toLowerCase()
 }
 
 const unsupportedCharset = (charset: string): HttpError =>

@@ -69,6 +69,7 @@ test('text comes back unchanged, and is read in its charset or refused', async (
 
   const utf16 = Buffer.from('\ufeffZoë', 'utf16le')
   assert.equal(await put('text/plain; charset="ISO-8859-1"', Buffer.from('Ã©', 'latin1')), 'Ã©')
+  assert.equal(await put('text/plain; charset=us-ascii', Buffer.from('müller')), 'müller')
   assert.equal(await put('text/plain; charset=utf-16le', Buffer.from('Zoe', 'utf16le')), 'Zoe')
   assert.equal(await put('text/plain; charset=UTF-16', Buffer.from(utf16).swap16()), 'Zoë')
   assert.equal(await put('application/json; charset=latin1', Buffer.from('{"value":"Ã©"}', 'latin1')), 'Ã©')
