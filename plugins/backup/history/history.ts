@@ -46,7 +46,7 @@ export function historyOf(listing: Evidence, clusterName: string | undefined, di
   const tag = tagOf(clusterName)
   const records = listing.records.filter((record) => record.tag === tag)
 
-  // Select the backups by cluster id, because a member of an earlier version writes no cluster name into its backups.
+  // Select the backups by cluster id, because those of an earlier version have no cluster name.
   // COMPAT(data, a02cb9ec)
   const clusters = new Set(evidence.backups.filter(hasName).map(({ cluster }) => cluster))
   if (disk !== undefined) clusters.add(disk.cluster)

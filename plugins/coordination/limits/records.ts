@@ -1,7 +1,4 @@
-/**
- * The names and values of counters in the plugin's space. Earlier versions read them too, as long as none has a block.
- * COMPAT(data, a02cb9ec)
- */
+/** The names and values of counters in the plugin's space. */
 import { ALGORITHMS, type Counter } from './algorithms.ts'
 import type { LimitAlgorithm, LimitCounter } from './types.ts'
 

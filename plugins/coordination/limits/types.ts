@@ -67,10 +67,6 @@ export interface LimitOptions extends WriteOptions {
    *
    * Reserving never lets more than `limit` through. It may let less through, because reserved units count even if they
    * are never used. A call with a `requestId` or a `guard` does not use reserved units.
-   *
-   * Using `reserve` with `sliding-window` or `token-bucket` prevents a downgrade. After the first use, a version of
-   * Concord that lacks this feature can no longer open or run the store. With the option `shared`, any process that
-   * opens the store may have to run it, so upgrade all of them before that first use.
    */
   readonly reserve?: number | undefined
 }

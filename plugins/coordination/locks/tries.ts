@@ -14,8 +14,6 @@
  * It would be simpler to write the ticket only if the lock has room. But no command in the replicated log can count the
  * tickets of a lock.
  */
-// COMPAT(data, a02cb9ec): a try uses only the commands of that build. A new command would keep earlier versions from
-// reading the log.
 import {
   ConcordError,
   type Entry,
