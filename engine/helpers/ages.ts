@@ -1,19 +1,19 @@
 /**
  * Keeps a wrong date from making things look old enough to delete. A machine may start with its clock a year ahead, and
  * nothing can tell that from a year in which it was off. So an age counts only the time for which there is evidence:
- * the dates of the things themselves, such as one backup for each day. A gap of more than `MAX_GAP_MS` between two
- * dates is a "jump", and does not count.
+ * the dates of the things themselves, such as one backup for each day. A long gap between two dates is a "jump", and
+ * does not count.
  *
  * The audit log's thread loads this file, so it must import only types.
  */
 import type { Clock } from '../../core/base/time.ts'
 
 const DAY_MS = 86_400_000
-/** The longest time between two dates that counts in full. It has a day to spare for weekly events. */
+/** A longer gap between two dates is always a jump. The limit has a day to spare for weekly events. */
 export const MAX_GAP_MS = 8 * DAY_MS
 /**
- * Only this many jumps, the latest ones, count as nothing. Each earlier jump counts as `MAX_GAP_MS`. Otherwise monthly
- * backups would never age.
+ * Only this many jumps, the latest ones, count as nothing. Each earlier jump counts, up to `MAX_GAP_MS`. Otherwise
+ * monthly backups would never age.
  */
 const DOUBTED_JUMPS = 3
 
@@ -36,19 +36,29 @@ export function plausibleTimes(timesMs: readonly number[], nowMs: number): numbe
  * Maps each of these times, which may be in any order, to its age in ms without the jumps.
  *
  * @param runningMs how long the caller has run without a jump of the date. That time has certainly passed.
+ * @param harmlessGapMs a longer gap is a jump too. Pass a gap that cannot by itself make a new thing expire.
  */
-export function provenAges(timesMs: readonly number[], nowMs: number, runningMs = 0): Map<number, number> {
+export function provenAges(
+  timesMs: readonly number[],
+  nowMs: number,
+  runningMs = 0,
+  harmlessGapMs = MAX_GAP_MS,
+): Map<number, number> {
   const ages = new Map<number, number>()
   let [laterMs, ageMs, jumps] = [nowMs - runningMs, runningMs, 0]
   for (const timeMs of timesMs.toSorted((a, b) => b - a)) {
     const gapMs = Math.max(0, laterMs - timeMs)
-    if (gapMs <= MAX_GAP_MS) ageMs += gapMs
-    else if (++jumps > DOUBTED_JUMPS) ageMs += MAX_GAP_MS
+    const isJump = gapMs > Math.min(harmlessGapMs, MAX_GAP_MS)
+    if (isJump) jumps++
+    if (!isJump || jumps > DOUBTED_JUMPS) ageMs += Math.min(gapMs, MAX_GAP_MS)
     laterMs -= gapMs
     ages.set(timeMs, Math.min(ageMs, Math.max(0, nowMs - timeMs)))
   }
   return ages
 }
+
+/** While a process runs, the monotonic clock shows even a small jump of the date. */
+const MAX_DRIFT_MS = 3_600_000
 
 /** Measures `runningMs` for `provenAges`. */
 export class SteadyTime {
@@ -66,7 +76,8 @@ export class SteadyTime {
   elapsedMs(): number {
     const nowMs = this.#clock.monotonicMs()
     const offsetMs = this.#clock.wallMs() - nowMs
-    if (Math.abs(offsetMs - this.#offsetMs) > MAX_GAP_MS) [this.#sinceMs, this.#offsetMs] = [nowMs, offsetMs]
+    if (Math.abs(offsetMs - this.#offsetMs) > MAX_DRIFT_MS)
+      [this.#sinceMs, this.#offsetMs] = [nowMs, offsetMs]
     return nowMs - this.#sinceMs
   }
 }

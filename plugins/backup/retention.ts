@@ -84,6 +84,7 @@ export function expendable(
     backups.map(({ createdMs }) => createdMs),
     nowMs,
     runningMs,
+    (keepDays * DAY_MS) / 2,
   )
   const isYoung = ({ createdMs }: DatedBackup): boolean => ages.get(createdMs)! < keepDays * DAY_MS
   return backups

@@ -49,6 +49,12 @@ suite('the audit log', () => {
     assert.deepEqual(await on(4, note('4')), ['2', '3', '4'])
   })
 
+  test('survives a start with a date that is only a few days ahead', async (t) => {
+    const { on } = await machine(t, plugins)
+    await on(0, note('today'))
+    assert.deepEqual(await on(5, note('ahead')), ['today', 'ahead'])
+  })
+
   test('survives a jump of the date, and finds each entry by its time', async (t) => {
     const { on, setDay, log } = await machine(t, plugins)
     await on(0, async (db) => {
@@ -100,6 +106,11 @@ suite('backups', () => {
     let names: string[] = []
     for (const [at, day] of days.entries()) assert.equal((names = await on(day, backUp)).length, at + 1)
     assert.deepEqual((await on(3, backUp)).slice(0, -1), names.slice(-2))
+  })
+
+  test('survive a start with a date that is only a few days ahead', async (t) => {
+    const { on } = await machine(t, plugins)
+    for (const [at, day] of [0, 0, 5].entries()) assert.equal((await on(day, backUp)).length, at + 1)
   })
 
   test('age while the node runs without making any, but not by a jump of the date', async (t) => {

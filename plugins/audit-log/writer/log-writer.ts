@@ -73,10 +73,11 @@ const MIN_FILES = 8
 const LAST_ENTRY_BYTES = 2048
 
 /**
- * After this long without an entry, the log gets an entry `audit.idle`. Retention would otherwise take the quiet time
- * for a jump of the clock, and not count it.
+ * Returns how long the log may be without an entry, before it gets an entry `audit.idle`. Retention would otherwise take
+ * the quiet time for a jump of the clock, and not count it.
  */
-const IDLE_MS = MAX_GAP_MS - DAY_MS
+const idleMs = (retentionDays: number): number =>
+  Math.min(MAX_GAP_MS - DAY_MS, (retentionDays - 0.5) * DAY_MS)
 
 /** Entries that wait to be written. `from` is the index of the first unwritten entry in the first list. */
 interface Backlog {
@@ -262,11 +263,11 @@ export class LogWriter {
   /** Removes the files of this log whose retention period has expired, and those beyond `maxBytes`. */
   cleanup(nowMs: number): Removed {
     this.#openLog()
-    if (Math.abs(nowMs - this.#newestMs) >= IDLE_MS) {
+    const { node, retentionDays } = this.#options
+    if (Math.abs(nowMs - this.#newestMs) >= idleMs(retentionDays)) {
       this.#newestMs = nowMs
       this.#waiting.lists.push([ownEntry('audit.idle', nowMs, {})])
     }
-    const { node, retentionDays } = this.#options
     const all = this.#files()
     const spans = ownFiles(all, this.#head, node)
     const files = all.filter(({ name }) => spans.has(name))

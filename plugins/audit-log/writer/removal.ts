@@ -26,7 +26,7 @@ export function filesBeyond(files: readonly LogFile[], bytes: number): LogFile[]
 export function countExpired(lastMs: readonly number[], nowMs: number, retentionDays: number): number {
   const today = dayStartOf(nowMs)
   const days = plausibleTimes(lastMs.map(dayStartOf), today)
-  const ages = provenAges(days, today)
+  const ages = provenAges(days, today, 0, retentionDays * DAY_MS)
   return days.filter((day) => ages.get(day)! > retentionDays * DAY_MS).length
 }
 

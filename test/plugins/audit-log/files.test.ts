@@ -369,6 +369,7 @@ describe('the files of the log', () => {
     }) as typeof writeSync
     const writer = writerFor(dir, { retentionDays: 2 }, write)
     writer.append(puts(['a']))
+    writer.append(puts(['between'], NOON + DAY_MS))
     writer.append(puts(['b'], later))
     isFull = true
     assert.throws(() => writer.append(puts(['c'], later)), /no space/)
@@ -377,6 +378,7 @@ describe('the files of the log', () => {
       'audit.removed -',
       'put c',
       'put b',
+      'put between',
     ])
     assert.equal((await verify(dir, [])).result, 'intact')
     writer.close()

@@ -155,8 +155,8 @@ suite('the writer', () => {
     second.close()
     fs.cpSync(other, dir, { recursive: true })
     const before = await filesOf(dir)
-    writer.append(puts(['c'], NOON + 5 * DAY_MS))
-    assert.deepEqual(writer.cleanup(NOON + 5 * DAY_MS).removed, ['audit_2026-01-31_2.jsonl'])
+    for (const day of [1, 2]) writer.append(puts(['c'], NOON + day * DAY_MS))
+    assert.deepEqual(writer.cleanup(NOON + 2 * DAY_MS).removed, ['audit_2026-01-31_2.jsonl'])
     writer.close()
     const after = await filesOf(dir)
     for (const [name, text] of Object.entries(foreign)) assert.equal(after.get(name), text)
@@ -195,8 +195,8 @@ suite('the writer', () => {
     // On a later day it begins a file of its own.
     startAgain(NOON + DAY_MS)
     writer.append(puts(['c'], NOON + DAY_MS))
-    writer.append(puts(['d'], NOON + 5 * DAY_MS))
-    assert.deepEqual(writer.cleanup(NOON + 5 * DAY_MS).removed, [
+    for (const day of [2, 3]) writer.append(puts(['d'], NOON + day * DAY_MS))
+    assert.deepEqual(writer.cleanup(NOON + 3 * DAY_MS).removed, [
       FIRST,
       'audit_2026-01-31_2.jsonl',
       'audit_2026-02-01.jsonl',

@@ -200,16 +200,16 @@ describe('verify', () => {
 
   test('accepts that retention has removed files, and only these', async (t) => {
     const dir = await threeFiles(t)
-    const later = NOON + 3 * DAY_MS
-    const writer = writerFor(dir, { nowMs: later, retentionDays: 2 })
-    writer.append(puts(['k'], later))
+    const [between, later] = [NOON + 2 * DAY_MS, NOON + 3 * DAY_MS]
+    const writer = writerFor(dir, { nowMs: between, retentionDays: 2 })
+    writer.append(puts(['k'], between))
     assert.deepEqual(writer.cleanup(later).removed, [FIRST, SECOND, THIRD])
     assert.deepEqual(await found(dir), ['intact'])
-    assert.equal((await verify(dir, [])).from, '2026-02-03T12:00:00.000Z')
+    assert.equal((await verify(dir, [])).from, '2026-02-02T12:00:00.000Z')
     writer.rotate(later)
     writer.append(puts(['l'], later))
     writer.close()
-    await rm(join(dir, 'audit_2026-02-03.jsonl'))
+    for (const day of ['02', '03']) await rm(join(dir, `audit_2026-02-${day}.jsonl`))
     assert.deepEqual(await found(dir), ['altered', 'missing 1-14'])
   })
 
