@@ -13,7 +13,7 @@ const OPERATIONS_WITH_GRANTS = ['tokens.create', 'tokens.grant', 'roles.create']
 const COMMANDS_WITH_GRANTS = ['token create', 'token grant', 'role create']
 
 /** Only newer nodes say which fields of their operations are strict. */
-const isFormer = ({ operations = {} }: NodeHello): boolean =>
+const isFormer = ({ operations }: NodeHello): boolean =>
   Object.values(operations)[0]?.strictFields === undefined
 
 /** Returns the input of an operation as the node understands it. */
