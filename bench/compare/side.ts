@@ -3,18 +3,13 @@
  * a turn for each name that it receives. The benchmarks' imports of Concord resolve to `dist/` of the checkout.
  */
 import { on } from 'node:events'
-import { createRequire, enableCompileCache, registerHooks } from 'node:module'
+import { enableCompileCache, registerHooks } from 'node:module'
 import { resolve } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
 const [checkout, group] = process.argv.slice(2)
 const BENCH = new URL('../', import.meta.url).href
 const PRODUCT = /^(?:\.\.\/)+(?:dist\/)?((?:core|engine|runtime)\/.*)\.[jt]s$/
-const { exports } = createRequire(import.meta.url)(resolve(checkout!, 'package.json'))
-
-/** The API for plugins is not at the same path in every build, so the checkout's manifest says where it is. */
-const builtFile = (path: string): string =>
-  path === 'engine/plugin' ? exports['./plugin'].default : `dist/${path}.js`
 
 // A comparison starts dozens of these processes. The nodes that they start do not inherit the cache.
 enableCompileCache(fileURLToPath(new URL('../../node_modules/.cache/bench', import.meta.url)))
@@ -22,7 +17,7 @@ registerHooks({
   resolve(specifier, context, next) {
     const path = context.parentURL?.startsWith(BENCH) ? PRODUCT.exec(specifier)?.[1] : undefined
     return next(
-      path === undefined ? specifier : pathToFileURL(resolve(checkout!, builtFile(path))).href,
+      path === undefined ? specifier : pathToFileURL(resolve(checkout!, `dist/${path}.js`)).href,
       context,
     )
   },

@@ -65,7 +65,7 @@ export function fallbackOf(cluster: string, { backups, choices }: Evidence): num
 export function spentRecords({ records, backups }: Evidence, running: string): StoredRecord[] {
   const ours = records.find(({ cluster }) => cluster === running)
   // Keep an `empty` record while a backup of its cluster fails to say that the cluster started empty for lack of a
-  // backup. COMPAT(data, 37fcb066): a member of that build leaves this out of its backups.
+  // backup. COMPAT(data, 37fcb066): backups that were made by that build lack it.
   const explains = ({ kind, cluster }: StoredRecord): boolean =>
     kind === 'empty' &&
     backups.some((backup) => backup.cluster === cluster && backup.ancestry?.isUnasked !== true)

@@ -16,8 +16,6 @@
  *
  * A run is "lost" if its run key is gone, but the record has no outcome for it. A "manual run" is an extra run that a
  * user has requested.
- *
- * COMPAT(data, e996b295): processes of earlier versions keep the record's optional fields, but do not read them.
  */
 import { ConcordError, type Entry, type Key, type Revision } from '../../../engine/plugin.ts'
 import type { TicketKind } from '../locks/table.ts'
@@ -54,10 +52,7 @@ export const nameOf = (key: Key): string | undefined =>
 /** A range of time. Both ends are included. */
 export type Span = readonly [fromMs: number, toMs: number]
 
-/**
- * COMPAT(data, e996b295): earlier versions know no outcome `interrupted`. So an interrupted run is stored and counted
- * as `failed`, and `isInterrupted` and `interruptedCount` tell it apart.
- */
+/** An interrupted run is stored and counted as `failed`. `isInterrupted` and `interruptedCount` tell it apart. */
 type StoredOutcome = Exclude<RunOutcome, 'interrupted'>
 
 export interface StoredRun extends RunInfo {

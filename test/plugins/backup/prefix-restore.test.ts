@@ -1,12 +1,9 @@
 // The restore of a prefix ends the readers of that prefix, and nothing else.
 import assert from 'node:assert/strict'
-import { open as openFile, readdir } from 'node:fs/promises'
-import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import type { Concord, Config, Store, WatchOptions } from '../../../runtime/index.ts'
-import { HEAD_BYTES, readBlockHead, readHeader } from '../../../runtime/storage/file/change-file.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
-import { fileNode, memoryNode, temporary, atEnd } from '../../support/node.ts'
+import { fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { holdTimeDuringRealWork } from '../../support/real-work.ts'
 import { until } from '../../support/until.ts'
 import { untilEnd } from '../event-stream/store.ts'
@@ -120,18 +117,6 @@ test('watches resume across the restore after a replay, and after a start from a
   await replayed.cluster.snapshot()
   await replayed.close()
   await assertOnlyPrefixEnds(await fileNode(t, dir, config), revision)
-
-  // Earlier versions know only the heads of blocks, and must find the restore missing there.
-  const [name] = await readdir(join(dir, 'data', 'changes'))
-  const handle = await openFile(join(dir, 'data', 'changes', name!))
-  atEnd(t, () => handle.close())
-  const file = {
-    read: async (into: Buffer, at: number) => (await handle.read(into, 0, into.length, at)).bytesRead,
-  }
-  const { bytes } = (await readHeader(file as never, name!))!
-  const before = (await readBlockHead(file as never, bytes))!
-  const after = (await readBlockHead(file as never, bytes + HEAD_BYTES + before.sizeBytes))!
-  assert.deepEqual([before.revision, after.after], [revision - 1, revision])
 })
 
 test('a restore that is larger than the change log, and from another cluster, leaves other keys alone', async (t) => {

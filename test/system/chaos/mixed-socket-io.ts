@@ -1,5 +1,6 @@
 /** A Socket.IO server of another build beside one of this build, as during a deploy. */
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer } from 'node:http'
@@ -48,15 +49,17 @@ export async function checkSocketIo(from: string): Promise<void> {
   const sent: unknown[] = []
   for (const { io } of [earlier, current]) {
     await until('the other server is known', async () => (await io.sockets.adapter.serverCount()) === 2)
-    sent.push({ bytes: Buffer.of(sent.length) })
-    io.emit('news', sent.at(-1))
+    // The large event is published in parts.
+    for (const size of [1, 2 ** 21]) {
+      sent.push({ bytes: randomBytes(size) })
+      io.emit('news', sent.at(-1))
+    }
     assert.equal((await io.timeout(TIMEOUT_MS).fetchSockets()).length, 2)
     assert.deepEqual(await io.timeout(5000).emitWithAck('ask'), ['yes', 'yes'])
   }
   assert.deepEqual([earlier.news, current.news], [sent, sent])
 
-  // A client takes the last string of an event for its offset, also the name `ask`. The large event is split.
-  current.io.to('empty room').emit('large', Buffer.alloc(2 ** 21))
+  // A client takes the last string of an event for its offset, also the name `ask`.
   current.io.emit('news', 'last')
   await until('the last event', () => earlier.news.includes('last'))
   await earlier.io.close()

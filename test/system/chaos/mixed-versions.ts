@@ -105,8 +105,7 @@ export async function checkVersions(from: string): Promise<string[]> {
     assert.equal((await run<Concord.Status>('status')).version, versions[node])
     await assertListed('status --cluster', () => run<Concord.MemberStatus[]>('status', '--cluster'), ofState)
     const listed = () => run<(Concord.Member & { version: string | null })[]>('members')
-    if (command === CURRENT) await assertListed('members', listed, ({ version }) => version)
-    else assert.equal((await listed()).length, 2)
+    await assertListed('members', listed, ({ version }) => version)
     const checks = await run<{ check: string; result: string; found: string }[]>('doctor')
     const { result, found } = checks.find(({ check }) => check === 'versions')!
     assert.deepEqual(new Set(found.split(', ')), new Set(versions))

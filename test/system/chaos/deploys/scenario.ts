@@ -18,7 +18,7 @@ const secretOf = (serial: number): string => `secret ${serial} of the deploys`
 const CLUSTER = { name: 'app', secret: secretOf(0) }
 const PLUGINS = { autopilot: { ephemeral: true } }
 
-/** A build without the option `ephemeral` refuses it, and does not need it. */
+/** 0.1.4 refuses the option `ephemeral`, and does not need it. */
 function pluginsOf(build: string): Config['plugins'] {
   const hasOption = readFileSync(join(build, 'plugins/autopilot/options.ts'), 'utf8').includes('ephemeral')
   return hasOption ? PLUGINS : { autopilot: true }
@@ -217,7 +217,7 @@ export class Scenario {
         const pod = this.#platform.pods.find(({ plan }) => plan.name === name)!
         this.#tell(`${next === from ? 'take back' : 'upgrade'} ${this.#describe(pod)}`)
         await this.#platform.stop([pod])
-        // Under a leader of the earlier version a member keeps its vote, as it did before.
+        // The members of the earlier version run without the plugin here, so under such a leader a member keeps its vote.
         if (pod.keptVote !== 'unmanaged') this.#requireHandover(pod)
         await start(name, next)
         await this.#votesAreRepaired()
