@@ -1,7 +1,6 @@
 /**
  * The revision up to which the history is compacted. It is an ordinary key, in a space that no plugin can have: so it
- * reaches members that are down by the log or by a snapshot, and versions that do not know it carry it along.
- * COMPAT(data, a02cb9ec)
+ * reaches members that are down by the log or by a snapshot.
  */
 import { type CommandResult, type RecordView, refusal } from './commands/result.ts'
 import { find, revisionAt, valueAt } from './keyspace/keyspace.ts'

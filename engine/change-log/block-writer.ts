@@ -14,7 +14,6 @@ import { ConcordError } from '../../core/errors.ts'
 import { sizeOfQueue } from '../helpers/queue-sizes.ts'
 import type { ChangeStore } from '../ports.ts'
 import type { Block } from './block.ts'
-import { storedBlock } from './restores.ts'
 
 /** The memory limit for recently written or loaded blocks. These blocks are also in the store. */
 const RECENT_BYTES = 8 * 1024 * 1024
@@ -134,8 +133,7 @@ export class BlockWriter {
 
   async #write(block: Block): Promise<void> {
     const bytes = block.bytes ?? NOTHING
-    // `storedBlock` returns the description that is stored with the bytes, such as the range of writes they cover.
-    while (!(await isDone(this.#store.append(storedBlock(block, bytes), bytes)))) {
+    while (!(await isDone(this.#store.append(block, bytes)))) {
       if (!(await this.#owner.makeRoom())) return this.#owner.lost()
     }
     // `forget` may have emptied the queue during the write.

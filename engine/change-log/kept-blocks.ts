@@ -22,7 +22,6 @@ import type { ChangeBlock, ChangeStore } from '../ports.ts'
 import { Block, indexAfter } from './block.ts'
 import type { BlockWriter } from './block-writer.ts'
 import type { RecoveredBlocks } from './recovery.ts'
-import { storedBlock } from './restores.ts'
 import type { ChangeRetention } from './types.ts'
 
 /**
@@ -302,7 +301,7 @@ export class KeptBlocks {
       clusterTime: block.clusterTime,
       sizeBytes: bytes.length,
     }
-    await this.#store.append(storedBlock(filled, bytes), bytes)
+    await this.#store.append(filled, bytes)
     // If the gap has changed or a compaction has arrived during the write, the block may no longer fit.
     if (this.#gap !== gap || this.#unwantedThrough !== unwanted) return this.#store.drop([filled])
     const next = Block.stored(filled)

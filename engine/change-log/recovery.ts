@@ -75,11 +75,7 @@ export async function recoverBlocks(
   return { blocks: [...keptBlocks], joined: keptBlocks.size - chain.length }
 }
 
-/**
- * Returns the block with its true `after`, which it reads from the start of the block's bytes. Only a block that begins
- * with the restore of a backup needs this. For example, a block with `after` 100 and a restore at revision 101 is
- * stored with `after` 101, so that revision 101 seems to be missing. restores.ts says why.
- */
+/** Returns the block with its true `after`, which it reads from the start of the block's bytes (see `loadedBlock`). */
 async function withRestore(store: ChangeStore, block: ChangeBlock): Promise<ChangeBlock> {
   try {
     return loadedBlock(block, await store.read(block))

@@ -6,24 +6,15 @@
  * A restore can replace all keys under a prefix, which may be more changes than the log could hold. So the log gets
  * only a restore mark with that prefix, at the start of a block. A reader that needs keys under the prefix ends at the
  * mark with an error. All other readers pass the mark. A restore of all keys leaves no mark, but drops the whole log.
- *
- * Earlier versions would skip the mark without noticing it, and so miss the restore. To stop them, a block with a mark
- * claims to begin after the restore whenever it is written to disk or PostgreSQL, or sent to another member. For
- * example, a block with `after` 100 and a restore at revision 101 is stored with `after` 101. An earlier version finds
- * revision 101 missing, and ends all of its readers there. This version gets the true `after` back from the mark.
- * COMPAT(data, a02cb9ec)
  */
 import { restoreMarkIn } from '../../core/machine/index.ts'
 import type { ChangeBlock } from '../ports.ts'
 
-/** Describes a block for storing or sending. If `bytes` begin with a restore mark, `after` moves past the restore. */
-export function storedBlock(block: ChangeBlock, bytes: Uint8Array): ChangeBlock {
-  const { revision, index, term, clusterTime, sizeBytes } = block
-  const after = Math.max(block.after, restoreMarkIn(bytes)?.revision ?? 0)
-  return { after, revision, index, term, clusterTime, sizeBytes }
-}
-
-/** Reverses `storedBlock`: takes the true `after` of a loaded or received block from its restore mark. */
+/**
+ * Returns a loaded or received block with its true `after`. Earlier versions store and send a block with a mark as if it
+ * began after the restore: with `after` 101 instead of 100 for a restore at revision 101. The mark has the true value.
+ * COMPAT(data, 17513048)
+ */
 export function loadedBlock(block: ChangeBlock, bytes: Uint8Array): ChangeBlock {
   const mark = restoreMarkIn(bytes)
   return mark?.revision === block.after ? { ...block, after: mark.after } : block

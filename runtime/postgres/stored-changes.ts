@@ -19,7 +19,7 @@
  * commits without waiting for the disk or for a standby server.
  */
 import type { NodeChangeLog } from '../../engine/change-log/change-log.ts'
-import { loadedBlock, storedBlock } from '../../engine/change-log/restores.ts'
+import { loadedBlock } from '../../engine/change-log/restores.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { recordedAfter } from '../../core/machine/index.ts'
 import type { ChangeBlock } from '../../engine/ports.ts'
@@ -83,7 +83,7 @@ export class StoredChanges {
    */
   async add({ block, bytes }: LoadedBlock, seen: Position): Promise<void> {
     const { schema: s } = this.#db
-    const { revision, after, index, clusterTime } = storedBlock(block, bytes)
+    const { revision, after, index, clusterTime } = block
     const data = await compress(bytes)
     await this.#db.query(
       `insert into ${s}.changes select $1, $2, $3, $4, $5, $6, $7
@@ -154,9 +154,8 @@ export class StoredChanges {
    * Finds the holes in the table, and returns the last revision before each. For example, if one block ends at 100 and
    * the next has `after` 150, the changes 101 to 150 are missing, and the result contains 100.
    *
-   * The columns alone can show a hole where there is none. If a block begins with a restore from a backup, its column
-   * `after` is deliberately too high (engine/change-log/restores.ts says why). So this method loads the block behind
-   * each apparent hole, and takes the true `after` from the block's data.
+   * The columns alone can show a hole where there is none. An earlier version may have stored too high an `after`
+   * (see `loadedBlock`). So this method loads the block behind each apparent hole. COMPAT(data, 17513048)
    */
   async #beforeGaps(): Promise<number[]> {
     const ends = await this.#db.query<{ revision: number }>(

@@ -1,8 +1,8 @@
 /**
  * The mark by which a follower recognises an entry that it has forwarded: a last command with the number of its call.
  *
- * A mark changes no state. It is encoded as a `hashes` command with index 0 and no hashes, which every build applies and
- * ignores, so writing one needs no agreement of the members. The number is in the place of the count of voters.
+ * A mark changes no state. It is encoded as a `hashes` command with index 0 and no hashes. The number is in the place of
+ * the count of voters.
  */
 import { Writer } from '../../codec/bytes.ts'
 import { KIND, KIND_AT } from './command.ts'

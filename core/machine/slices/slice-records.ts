@@ -9,8 +9,7 @@
  * is then refused again without calling the slice. If a slice now throws in entry 110, the node stops.
  *
  * A record changes no state. It reuses the `hashes` command, which normally carries a log index and the voters' state
- * hashes as pairs of strings. The index 0 marks the command as a record. Older versions of Concord ignore such a
- * command, so a member can write one without checking what the others support. COMPAT(data, 1d2f6fa6)
+ * hashes as pairs of strings. The index 0 marks the command as a record.
  *
  * The pairs of a record are:
  * - first `[MEMBER, 'FROM THROUGH']`, which is `['A', '100 120']` in the example;

@@ -15,7 +15,7 @@ export const MAX_SETTINGS_BYTES = 256 * 1024
 
 /**
  * Appended to the JSON of the settings of a plugin that every member must run, so that a backup shows which plugins its values
- * need. It is white space, so earlier versions of Concord parse the same settings. COMPAT(data, a02cb9ec)
+ * need. It is white space, so it does not change the parsed settings.
  */
 export const EVERY_MEMBER_MARK = '\n'
 

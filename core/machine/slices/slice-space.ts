@@ -177,9 +177,6 @@ function ttlMsAt(space: Keyspace, slot: number, clusterTime: number): number | n
 /**
  * Whether the slice may use TTLs. It must declare an `applyVersion` (the version of the rules for applying the log) of
  * at least `SLICE_TTL_VERSION`.
- *
- * Earlier versions of Concord would ignore a TTL, and so reach a different state. The declaration keeps them from
- * running the slice, because they refuse any slice that has an `applyVersion`. COMPAT(data, 1d2f6fa6)
  */
 const hasTtls = ({ slices }: Machine, { slice }: SliceRun): boolean =>
   (slices.get(slice)?.applyVersion ?? 0) >= SLICE_TTL_VERSION
@@ -198,8 +195,8 @@ export function ttlMsOf(
 ): number {
   if (options === undefined) return 0
   if (!hasTtls(machine, sliceRun)) {
-    // The slice may not use TTLs. Accept any `options` without a `ttlMs`, even invalid ones. Members that run an
-    // earlier version ignore `options`, and all members must get the same result. COMPAT(data, 1d2f6fa6)
+    // The slice may not use TTLs. Accept any `options` without a `ttlMs`, even invalid ones. Earlier versions
+    // ignored `options`, and a replay of their logs must give the same result. COMPAT(data, 1d2f6fa6)
     if (options?.ttlMs === undefined) return 0
     throw undeclaredTtl()
   }

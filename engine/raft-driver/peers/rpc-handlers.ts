@@ -9,7 +9,6 @@
  * leader itself. A call is not forwarded, so it cannot go round in circles.
  */
 import type { NodeChangeLog } from '../../change-log/change-log.ts'
-import { storedBlock } from '../../change-log/restores.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { EntryId } from '../../../core/raft/index.ts'
 import {
@@ -144,5 +143,5 @@ async function changes(
   if (changeLog === undefined) throw new ConcordError('PLUGIN_NOT_ENABLED', 'no change log is kept here')
   const { block, bytes } = await changeLog.blockWith(through)
   const piece = bytes.subarray(offset, offset + PIECE_BYTES)
-  return encodeChanges({ ...storedBlock(block, bytes), piece })
+  return encodeChanges({ ...block, piece })
 }

@@ -202,8 +202,8 @@ export class FileSnapshots implements SnapshotStore {
    * Returns a temporary path that no other snapshot is being written to, and marks it as taken.
    *
    * A node may take a snapshot while it receives one at the same index and term, so both would get the same path. The
-   * second snapshot then uses `term + 1` in its temporary name. The name must keep its usual form, because earlier
-   * versions of Concord would not delete a temporary file with another form of name. COMPAT(data, a02cb9ec)
+   * second snapshot then uses `term + 1` in its temporary name. The name must keep its usual form, by which a start
+   * recognizes the temporary files that it deletes.
    */
   #reserveTemporary({ index, term }: EntryId): string {
     const temp = temporary(join(this.#dir, snapshotName({ index, term })))

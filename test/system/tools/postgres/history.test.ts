@@ -34,7 +34,7 @@ test('the restore of a prefix ends only its own watches, also on a process that 
   const { name } = await a.backup.create()
   await a.put('config/pool', 2000)
   await a.put('order', 'before')
-  await a.backup.restore({ name, prefix: 'config/' })
+  const { revision } = await a.backup.restore({ name, prefix: 'config/' })
   await a.put('order', 'after')
   await a.put('end', 'end')
   await a.cluster.snapshot()
@@ -43,6 +43,15 @@ test('the restore of a prefix ends only its own watches, also on a process that 
     assert.deepEqual(await watched(db, ['order']), ['before', 'after', 'end'])
     await assert.rejects(watched(db, ['config/pool']), { code: 'COMPACTED', message: /a restore/ })
   }
+
+  // 0.1.4 stores the block of the restore as if it began after the restore. That is no hole, which a snapshot would prune.
+  const moved = await server.query(
+    `update restored.changes set after = ${revision} where after = ${revision! - 1} returning after`,
+  )
+  assert.equal(moved.length, 1)
+  await a.put('other', 1)
+  await a.cluster.snapshot()
+  assert.deepEqual(await watched(await join(), ['order']), ['before', 'after', 'end'])
 })
 
 test('compactHistory reaches running and later processes, and the table of changes', async (t) => {
