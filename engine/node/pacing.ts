@@ -1,7 +1,8 @@
 /**
  * Slows down callers that write faster than the node's background work can follow. If snapshots fall behind, the log
  * reaches the size at which writes are refused (H76 in docs/internals/hazards.md). If the change log, the history that
- * watches read, is not written fast enough, that history is lost and all watches end.
+ * watches read, is not written fast enough, that history is lost and all watches end. If a backup falls behind, it has
+ * to keep too many old values, and fails.
  *
  * proposals.ts passes the answers to callers' commands through `pace`. A command is applied as usual, and only its
  * answer is delayed, which slows a caller that awaits its writes. So writes keep their order, a small write never waits
@@ -39,6 +40,8 @@ export class Pacing {
   readonly #node: PacedNode
   /** For each delayed answer, a function that ends its delay at once. */
   readonly #delayed = new Set<() => void>()
+  /** For each job that `follow` was told of, a function that returns its lag. */
+  readonly #jobs = new Set<() => number>()
   #leaderLag = 0
   #leaderLagUntilMs = -Infinity
 
@@ -52,7 +55,20 @@ export class Pacing {
    */
   get ownLag(): number {
     const { snapshots, memory } = this.#node
-    return Math.max(snapshots.isAdvancing ? snapshots.lag(memory.spareBytes) : 0, this.#diskLag)
+    return Math.max(snapshots.isAdvancing ? snapshots.lag(memory.spareBytes) : 0, this.#diskLag, this.#jobLag)
+  }
+
+  get #jobLag(): number {
+    if (this.#jobs.size === 0) return 0
+    return Math.max(...this.#jobs.values().map((lagOf) => lagOf()))
+  }
+
+  /** Slows down callers by the lag of another job too, such as a backup. Call the result when the job has ended. */
+  follow(lagOf: () => number): () => void {
+    this.#jobs.add(lagOf)
+    return () => {
+      if (this.#jobs.delete(lagOf)) this.release()
+    }
   }
 
   /**
@@ -80,11 +96,11 @@ export class Pacing {
   pace<R>(answer: Promise<R>, bytes: number, deadline: Deadline): Promise<R> {
     const { snapshots, memory, proposals } = this.#node
     const snapshotLag = snapshots.lag(memory.spareBytes, proposals.queuedBytes)
-    const expectedLag = Math.max(snapshotLag, this.#diskLag, this.#leaderLag)
+    const expectedLag = Math.max(snapshotLag, this.#diskLag, this.#jobLag, this.#leaderLag)
     return delayMsOf(bytes, expectedLag) < MIN_DELAY_MS ? answer : this.#delay(answer, bytes, deadline)
   }
 
-  /** Ends all delays now. Called when a snapshot has ended or was installed, and when the node drains or stops. */
+  /** Ends all delays now. Called when a job has ended or a snapshot was installed, and when the node drains or stops. */
   release(): void {
     for (const giveAnswer of this.#delayed) giveAnswer()
   }

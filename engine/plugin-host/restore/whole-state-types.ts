@@ -309,7 +309,7 @@ export interface ReadStateOptions {
   /**
    * Limits the memory for old values, which Concord has to keep when keys change while you read the snapshot.
    * Beyond this many bytes, the iteration throws `SNAPSHOT_TOO_OLD`. Default 256 MiB, or an eighth of the process's
-   * memory if that is less.
+   * memory if that is less. With the default, the node slows down writes as the old values near the limit.
    */
   readonly limitBytes?: number | undefined
   /** Ends the reading with `AbortError`. */

@@ -52,3 +52,25 @@ test('a store starts with a log that is larger than its container, and with more
   assert.deepEqual([after.keys, after.revision], [40, before.revision])
   assert.match(after.unsafe.join(), /set limits.memoryBytes to more than 400\d{5}/)
 })
+
+test('a backup succeeds in 256 MiB while callers overwrite more than it may keep', async (t) => {
+  const dir = await temporary(t)
+  const config: Config = {
+    storage: { dir: join(dir, 'data'), fsync: 'never' },
+    // The quota of `concord start`.
+    limits: { memoryBytes: 64 * 2 ** 20 },
+    // No snapshot runs, which would slow down the callers too.
+    snapshot: { logBytes: 2 ** 30 },
+    plugins: { backup: { dir: join(dir, 'backups') } },
+  }
+  const work = `
+    await overwrite(62, 62, 1_000_000)
+    const value = randomBytes(1_000_000)
+    let isDone = false
+    let writes = 0
+    const caller = async () => {
+      while (!isDone) await db.put('files/' + ((writes++ * 37) % 62), value).catch(unless('OVERLOADED'))
+    }
+    await Promise.all([db.backup.create().then(() => (isDone = true)), ...Array.from({ length: 8 }, caller)])`
+  assert.equal((await runInContainer(LIMIT_MIB, config, work)).keys, 62)
+})
