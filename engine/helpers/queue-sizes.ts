@@ -27,6 +27,8 @@ const FULL_MIB = {
   delivered: 32,
   /** Requests of clients that wait to be run. */
   requests: 32,
+  /** The running writes of all clients. This is less than `writes`, so that further ones wait and are not refused. */
+  clientWrites: 48,
   /** Values that wait to be compressed. */
   compression: 32,
   /** `snapshot.logBytes` of a member without a disk, whose log is in memory. */

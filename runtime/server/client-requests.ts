@@ -35,6 +35,8 @@ import type { ClientSessionOptions } from './session-options.ts'
 const MAX_SPARE_ABORTS = 4096
 /** More than a client's windows hold, so that cancelling all its calls does not reach it. */
 const MAX_UNREAD_CANCELLATIONS = 8192
+/** Smaller writes do not count against the shared limit on the bytes of writes, because their number is limited. */
+const LARGE_WRITE_BYTES = 1024
 
 type Queue = RequestQueue<Received>
 
@@ -128,7 +130,9 @@ export class ClientRequests {
     const memory = new ReadMemory(options.reads, output, keepsEncoded)
     const { timeoutMs = Infinity } = head
     const dueMs = output.isPaced ? options.clock.monotonicMs() + timeoutMs : Infinity
-    const request: InFlight = { id, abort, dueMs, memory, bytes, queue, countsIn, head }
+    // The operation of a plugin may wait for a later request, so it must not keep that one from starting.
+    const writeBytes = bytes >= LARGE_WRITE_BYTES && head.method !== 'operation' && isWrite(head) ? bytes : 0
+    const request: InFlight = { id, abort, dueMs, memory, bytes, writeBytes, queue, countsIn, head }
     if (id > this.#closingIds.lastId) this.#closingIds.lastId = id
     this.#running.add(request)
     queue.began(request)

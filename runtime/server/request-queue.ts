@@ -38,6 +38,8 @@ interface Sized {
 
 /** A request that has started. */
 export interface Running extends Sized {
+  /** What it counts against the shared limit on running writes: either `bytes` or 0. */
+  readonly writeBytes: number
   /**
    * The limits on the number of requests in which it takes a place. Its bytes count in any case. After the start, only
    * the queue changes this.
@@ -56,6 +58,7 @@ export class RequestQueue<Request extends Sized> {
   readonly #waiting = new Fifo<number, Request>()
   #running = 0
   #runningBytes = 0
+  #writeBytes = 0
   /**
    * Invariant: this is the sum of `bytes` over `#waiting`. The queue's share of `limit.waitingBytes` is this sum plus
    * `REQUEST_BYTES` for each waiting request.
@@ -75,7 +78,8 @@ export class RequestQueue<Request extends Sized> {
   /** Whether a limit is reached, so that no further request may start. */
   get isFull(): boolean {
     const running = this.#running
-    return running >= MAX_RUNNING || this.#runningBytes >= this.#maxBytes || this.limit.isFullFor(running)
+    if (running >= MAX_RUNNING || this.#runningBytes >= this.#maxBytes) return true
+    return this.limit.isFullFor(running) || this.limit.isFullOfWrites(this.#writeBytes)
   }
 
   /** Whether no request runs or waits here besides this one. */
@@ -101,8 +105,10 @@ export class RequestQueue<Request extends Sized> {
     return bytes < MAX_WAITING_BYTES && this.limit.waitingBytes + arrivedBytes < this.limit.maxWaitingBytes
   }
 
-  began({ bytes, countsIn }: Running): void {
+  began({ bytes, writeBytes, countsIn }: Running): void {
     this.#runningBytes += bytes
+    this.#writeBytes += writeBytes
+    this.limit.beginWrite(writeBytes)
     if (countsIn === 'none') return
     this.#running++
     this.limit.begin()
@@ -118,7 +124,9 @@ export class RequestQueue<Request extends Sized> {
   ended(request: Running): void {
     this.#runningBytes -= request.bytes
     if (request.countsIn !== 'none') this.#running--
+    this.#writeBytes -= request.writeBytes
     this.leaveSharedLimit(request)
+    this.limit.endWrite(request.writeBytes)
   }
 
   has(id: number): boolean {
@@ -146,8 +154,9 @@ export class RequestQueue<Request extends Sized> {
 
   /** Registers `onCapacity` with the shared limit, if requests wait and that limit is reached. */
   awaitCapacity(): void {
-    if (this.hasWaiting && this.limit.isFullFor(this.#running))
-      this.limit.await(this.#onCapacity, this.#running)
+    if (!this.hasWaiting) return
+    if (this.limit.isFullFor(this.#running)) this.limit.await(this.#onCapacity, this.#running)
+    if (this.limit.isFullOfWrites(this.#writeBytes)) this.limit.awaitWrites(this.#onCapacity)
   }
 
   /** Drops the requests that wait. */
