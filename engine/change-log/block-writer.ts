@@ -51,6 +51,8 @@ export class BlockWriter {
    * callers on this node, or all callers if this node is the leader.
    */
   readonly #maxWaitingBytes = Math.max(sizeOfQueue('changes'), LEAST_WAITING_BYTES)
+  /** The queue's share of the budget. In a small container, that is less than its limit. */
+  readonly #budgetBytes = sizeOfQueue('changes')
   /** The queue, oldest first. A block stays in it until its write has finished. */
   #waiting: Block[] = []
   #waitingBytes = 0
@@ -77,9 +79,9 @@ export class BlockWriter {
     else this.#working ??= this.#work()
   }
 
-  /** How full the queue is, from 0 (empty) to 1 (at its memory limit). */
+  /** How full the queue is, from 0 (empty) to 1 (at or above its share of the budget). */
   get backlog(): number {
-    return this.#waitingBytes / this.#maxWaitingBytes
+    return Math.min(1, this.#waitingBytes / this.#budgetBytes)
   }
 
   /** How many more bytes fit into the queue without using `HEADROOM_BYTES`. Negative once the headroom is in use. */
