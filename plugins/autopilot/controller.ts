@@ -93,8 +93,8 @@ export class Controller {
       name: 'failures_tolerated',
       help: 'How many more voters may fail at once while the cluster accepts writes. Only on the leader.',
       collect: (set) => {
-        const { isLeader, members } = membership.view()
-        if (isLeader) set(failuresTolerated(members))
+        const { isLeader, isSettled, members } = membership.view()
+        if (isLeader && isSettled) set(failuresTolerated(members))
       },
     })
     ctx.metrics.gauge({
@@ -122,8 +122,7 @@ export class Controller {
   report(): AutopilotReport {
     const situation = this.#isRunning ? this.#observe()?.situation : undefined
     return bounded({
-      failuresTolerated:
-        situation === undefined ? this.#toleratedByConnections() : failuresTolerated(situation.members),
+      failuresTolerated: this.#tolerated(situation),
       wantedVoters: situation === undefined ? null : targetVoters(situation, this.#timing),
       steps: this.#steps,
       members: (situation?.members ?? []).map(({ id, zone, isLeaving, isCaughtUp }) => ({
@@ -136,12 +135,20 @@ export class Controller {
   }
 
   /**
+   * Returns how many more voters may fail, or null if that is unknown. It is unknown during a change of the membership,
+   * which needs a majority of the old voters too. While three voters become five, only one may fail.
+   */
+  #tolerated(situation: Situation | undefined): number | null {
+    if (!this.#isRunning || !this.#membership.view().isSettled) return null
+    return situation === undefined ? this.#toleratedByConnections() : failuresTolerated(situation.members)
+  }
+
+  /**
    * Estimates how many more voters may fail, on a member that is not the leader. Only the leader gets answers from the
    * voters, so this counts the connected voters instead. Of 5 voters, 3 are a majority, so with 4 connected the result
-   * is 1. Returns null if the autopilot is not running or no leader is known.
+   * is 1. Returns null if no leader is known.
    */
   #toleratedByConnections(): number | null {
-    if (!this.#isRunning) return null
     const { raft, members } = this.#ctx.figures()
     if (raft.leader === null) return null
     const voters = members.filter(({ role }) => role === 'voter')

@@ -19,7 +19,7 @@ export interface AutopilotStep {
 export interface AutopilotReport {
   /**
    * How many more voters may fail at once while the cluster accepts writes. The leader counts the voters that answer it, another
-   * member those that it is connected to. Null without a leader.
+   * member those that it is connected to. Null without a leader, and while the membership changes.
    */
   readonly failuresTolerated: number | null
   /** The number of voters that the plugin aims at with the members that stay. Null unless this node leads. */

@@ -184,10 +184,11 @@ describe('the autopilot', () => {
     assert.equal(leader.metric('concord_autopilot_failures_tolerated'), 1)
     assert.equal(leader.metric('concord_autopilot_blocked'), 0)
     assert.equal(cluster.node('n4').metric('concord_autopilot_failures_tolerated'), undefined)
-    assert.partialDeepStrictEqual((await cluster.node('n4').db.status()).reports['autopilot'], {
-      failuresTolerated: 1,
-      wantedVoters: null,
-    })
+    // A follower has no figure until it learns that the change is committed.
+    const ofFollower = async () =>
+      (await cluster.node('n4').db.status()).reports['autopilot'] as AutopilotReport
+    await cluster.until(async () => (await ofFollower()).failuresTolerated !== null)
+    assert.partialDeepStrictEqual(await ofFollower(), { failuresTolerated: 1, wantedVoters: null })
   })
 
   test('takes no step after a stall of the whole cluster', async (t) => {
