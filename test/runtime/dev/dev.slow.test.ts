@@ -115,7 +115,9 @@ describe('concord dev', () => {
     const many = await run(['dev', '--nodes', '10'])
     assert.equal(many.code, 2)
     assert.match(many.stderr, /--nodes: found "10", expected a number from 1 to 9/)
-    const gone = readdirSync(cwd, { recursive: true, encoding: 'utf8' }).filter((path) => /lock/.test(path))
+    // The file `.lock` always stays. It names no holder, and the operating system releases its lock.
+    const paths = readdirSync(cwd, { recursive: true, encoding: 'utf8' })
+    const gone = paths.filter((path) => /lock/.test(path) && !path.endsWith('.lock'))
     assert.deepEqual(gone, [])
   })
 

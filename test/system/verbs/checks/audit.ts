@@ -87,8 +87,14 @@ withNode('audit rotate', 'continues the log in a new file', async (project) => {
 withNode('audit cleanup', 'removes an expired file', async (project) => {
   const file = project.path(fileWithLastPut(project))
   const db = await project.node()
-  project.t.mock.method(systemPorts.clock, 'wallMs', () => Date.now() + 3 * DAY_MS)
-  await db.audit.rotate()
+  // The days pass one by one, because retention does not count a jump of the date.
+  let days = 0
+  project.t.mock.method(systemPorts.clock, 'wallMs', () => Date.now() + days * DAY_MS)
+  while (days < 2) {
+    days++
+    await db.audit.log({ operation: 'note' })
+    await db.audit.rotate()
+  }
   assert.ok(existsSync(file))
   await project.run('--yes')
   assert.ok(!existsSync(file))
