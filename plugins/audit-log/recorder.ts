@@ -129,7 +129,7 @@ export class Recorder {
     const isTargetHidden = target !== undefined && !this.#options.plainKeys && hasKeyAsTarget(call.operation)
     const kind = this.#kindOf(call, isTargetHidden ? undefined : target)
     const { changedKeys, prefix, revision = 0, endedMs } = call
-    // Whoever searches for a key takes an entry with a revision for a change of that key. So such an entry leaves out
+    // A user who searches for a key takes an entry with a revision for a change of that key. So such an entry leaves out
     // the keys that the call has named, but not changed.
     const namedKeys = call.keys ?? (isTargetHidden ? target : undefined)
     const keys = revision === 0 ? namedKeys : (changedKeys ?? namedKeys)
