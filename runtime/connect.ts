@@ -72,8 +72,7 @@ export interface ConnectOptions {
    */
   readonly spreadReads?: boolean | undefined
   /**
-   * The third-party plugins whose `methods` you want to call on this client. You need not list built-in plugins,
-   * because the client loads their methods when you call them.
+   * The third-party plugins whose `methods` you want to call on this client. You need not list built-in plugins.
    */
   readonly use?: readonly ClientPlugin[] | undefined
   /**
@@ -127,35 +126,40 @@ export async function createClient(
   if (isNonArrayObject(options) && 'ca' in options && options['ca'] === undefined)
     throw invalidOption('ca', undefined, 'PEM text. To trust the usual authorities, leave it out')
   const parts = await partsForTarget(target, options, context.builtins)
-  if (options.lazy !== true) return connected(parts)
+  if (options.lazy !== true) return connected(parts, context.builtins)
   const { openLazyClient } = await import('./client/open-client.ts')
-  return openLazyClient(parts)
+  return openLazyClient(parts, context.builtins)
 }
 
 /**
  * Like `createClient`, but never lazy. It is for callers that need the node's "hello", the message in which a node
  * describes itself to a new client.
+ *
+ * @param context with `hasMethods: false`, the client lacks the methods of plugins, and loads less code.
  */
 export async function connectTo(
   target: string | readonly string[],
   options: Omit<GivenOptions, 'lazy'> = {},
-  context: { readonly builtins: BuiltinPlugins },
+  { builtins, hasMethods = true }: { readonly builtins: BuiltinPlugins; readonly hasMethods?: boolean },
 ): Promise<RemoteStore> {
-  return connected(await partsForTarget(target, options, context.builtins))
+  return connected(await partsForTarget(target, options, builtins), hasMethods ? builtins : undefined)
 }
 
-/** Like `connectTo`, for callers that already know the data directory or the store in PostgreSQL. */
+/**
+ * Like `connectTo`, for callers that already know the data directory or the store in PostgreSQL. Without `builtins`, the
+ * client lacks the methods of plugins.
+ */
 export async function connectToDirectory(
   node: LocalNode,
   options: Omit<ConnectOptions, 'lazy'> = {},
-  builtins: BuiltinPlugins = {},
+  builtins?: BuiltinPlugins,
 ): Promise<RemoteStore> {
-  return connected(partsForDirectory(node, checkOptions(options), builtins))
+  return connected(partsForDirectory(node, checkOptions(options)), builtins)
 }
 
-async function connected(parts: ClientParts): Promise<RemoteStore> {
+async function connected(parts: ClientParts, builtins: BuiltinPlugins | undefined): Promise<RemoteStore> {
   const { openClient } = await import('./client/open-client.ts')
-  return openClient(parts)
+  return openClient(parts, builtins)
 }
 
 async function partsForTarget(
@@ -187,10 +191,10 @@ async function partsForTarget(
   if (/^(?:[\w.-]+|\[[\da-f:]+\]):\d{1,5}\/?$/i.test(target) && !(await exists(resolve(target)))) {
     throw invalidTarget(`${target} is not a directory: was the URL http://${target} meant?`)
   }
-  return partsForDirectory(await localNodeAt(resolve(target), builtins), checked, builtins)
+  return partsForDirectory(await localNodeAt(resolve(target), builtins), checked)
 }
 
-function partsForDirectory(node: LocalNode, checked: GivenOptions, builtins: BuiltinPlugins): ClientParts {
+function partsForDirectory(node: LocalNode, checked: GivenOptions): ClientParts {
   // Do not give up a connection that has gone silent. If the process at the socket does not respond, connecting again
   // would only reach the same process.
   const dialer = {
@@ -199,7 +203,7 @@ function partsForDirectory(node: LocalNode, checked: GivenOptions, builtins: Bui
     dial: () => outside(dial, node, checked),
     moveOn: () => undefined,
   }
-  return partsOver(dialer, checked, builtins)
+  return partsOver(dialer, checked)
 }
 
 /** @param targets URLs, and the paths of directories. */
@@ -222,7 +226,7 @@ async function partsForEndpoints(
   }
   const endpoints = await Promise.all(targets.map(endpointOf))
   const readDialers = spreadReads ? endpoints.map((endpoint) => dialerOf([endpoint], timeoutMs)) : []
-  return partsOver(dialerOf(endpoints, timeoutMs), checked, builtins, readDialers)
+  return partsOver(dialerOf(endpoints, timeoutMs), checked, readDialers)
 }
 
 /**
@@ -233,25 +237,13 @@ async function partsForEndpoints(
 function partsOver(
   dialer: Dialer,
   { token, timeoutMs = RULES.timeoutMs, shutdownMs = SHUTDOWN_MS, use, logger }: GivenOptions,
-  builtins: BuiltinPlugins,
   readDialers: readonly Dialer[] = [],
 ): ClientParts {
-  return {
-    dialer,
-    readDialers,
-    token,
-    timeoutMs,
-    shutdownMs,
-    use,
-    builtins,
-    createLog: () => clientLog(logger),
+  const loadLog = async (): Promise<() => Log> => {
+    const { createLog } = await import('./lifecycle/node-log.ts')
+    return () => createLog({ node: 'client', level: 'warn', logger }).log
   }
-}
-
-/** Creates the client's logger on demand. Most clients never log, and so need not wait for pino to load. */
-async function clientLog(logger: Log | undefined): Promise<Log> {
-  const { createLog } = await import('./lifecycle/node-log.ts')
-  return createLog({ node: 'client', level: 'warn', logger }).log
+  return { dialer, readDialers, token, timeoutMs, shutdownMs, use, loadLog }
 }
 
 /** Checks the options, and returns a copy. `checkCall` does the checks that they share with a store call's options. */

@@ -40,6 +40,7 @@ export const CHUNKS: readonly Chunk[] = [
     'runtime/waiting-calls/',
     'engine/plugin-host/operations/operation-calls.ts',
     'engine/calls/order/store-calls.ts',
+    'engine/calls/order/unapplied-writes.ts',
     'engine/calls/store-defaults.ts',
     'engine/calls/txn/key-locks.ts',
   ),
@@ -92,4 +93,8 @@ export const ON_DEMAND: readonly string[] = [
   'runtime/shared-node/open-shared.ts',
   'runtime/thread/open-on-thread.ts',
   'runtime/client/open-client.ts',
+  'runtime/lifecycle/node-log.ts',
+  'plugins/cache/methods.ts',
+  'plugins/coordination/methods.ts',
+  'plugins/event-stream/client-methods.ts',
 ]

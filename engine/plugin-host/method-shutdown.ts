@@ -4,17 +4,15 @@
  * A method may leave work behind, such as a lock that renews itself. It gets an abort signal, and can register a
  * cleanup with `onClose(fn, finish)`. For example, `finish` waits for a job of the application to end, and `fn` then
  * releases the job's lock. `close` has these steps:
- * 1. It waits until the queued calls have started, for at most `shutdownMs`.
- * 2. It aborts the signal.
- * 3. It waits for the calls in progress and the `finish` functions, for at most `shutdownMs`. Each `fn` starts as soon
+ * 1. It aborts the signal.
+ * 2. It waits for the calls in progress and the `finish` functions, for at most `shutdownMs`. Each `fn` starts as soon
  *    as its own `finish` has ended or that time is over, so one slow job does not delay the other cleanups.
- * 4. It waits for the `fn` functions, for at most `CLOSE_MS` more.
+ * 3. It waits for the `fn` functions, for at most `CLOSE_MS` more.
  *
  * | State    | Entered by             | `#closing` | Signal  | A new call is                            |
  * |----------|------------------------|------------|---------|------------------------------------------|
  * | open     |                        | unset      | live    | accepted, and `close` will wait for it   |
- * | draining | `close`, step 1        | set        | live    | accepted                                 |
- * | closing  | `close`, steps 2 to 4  | set        | aborted | accepted only while a tracked call runs  |
+ * | closing  | `close`                | set        | aborted | accepted only while a tracked call runs  |
  * | aborted  | `abort` before `close` | unset      | aborted | refused. `close` then runs no cleanup.   |
  */
 import { waitAtMost } from '../../core/base/time.ts'
@@ -46,7 +44,7 @@ export class MethodShutdown {
   readonly #cleanups = new Bag<Cleanup>()
   /** Set once `close` has begun. `result` is what every call of `close` returns. */
   #closing: { readonly result: Promise<void> | undefined } | undefined
-  /** How long step 3 has taken. Written only by this class. */
+  /** How long step 2 has taken. Written only by this class. */
   waitedMs = 0
 
   constructor(clock: Clock, shutdownMs: number) {
@@ -90,34 +88,24 @@ export class MethodShutdown {
   }
 
   /**
-   * Returns undefined if there is nothing to wait for, so that the store can stop synchronously.
-   *
-   * @param waitForQueue does step 1. Returns undefined if no call is queued.
+   * Returns undefined if there is nothing to wait for, so that the store can stop synchronously. Takes care that the
+   * listeners of the signal may unregister a cleanup, or call `close` again.
    */
-  close(waitForQueue: () => Promise<unknown> | undefined): Promise<void> | undefined {
+  close(): Promise<void> | undefined {
     if (this.#closing !== undefined) return this.#closing.result
     if (this.signal.aborted) return undefined
-    const queueStarted = waitForQueue()
-    if (queueStarted === undefined) return this.#abortAndCleanUp()
-    const result = queueStarted.then(() => this.#abortAndCleanUp())
-    this.#closing = { result }
-    return result
-  }
-
-  /** Steps 2 to 4. Takes care that the listeners of the signal may unregister a cleanup, or call `close` again. */
-  #abortAndCleanUp(): Promise<void> | undefined {
     const cleanups = [...this.#cleanups]
     const hasWork = cleanups.length > 0 || this.hasTrackedCalls
     const cleanedUp = hasWork ? Promise.withResolvers<void>() : undefined
     // A listener's `close` must find the promise, or its caller would stop the store at once.
-    this.#closing ??= { result: cleanedUp?.promise }
+    this.#closing = { result: cleanedUp?.promise }
     this.abort()
     if (cleanedUp === undefined) return undefined
     cleanedUp.resolve(this.#cleanUp(cleanups))
     return cleanedUp.promise
   }
 
-  /** Steps 3 and 4. */
+  /** Steps 2 and 3. */
   async #cleanUp(cleanups: readonly Cleanup[]): Promise<void> {
     const clock = this.#clock
     const startedMs = clock.monotonicMs()

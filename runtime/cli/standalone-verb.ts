@@ -27,6 +27,8 @@ interface Steps {
    * config did not load. Rejects unless a person at the terminal accepts the guess.
    */
   readonly guardStore: () => Promise<void>
+  /** Whether the verb's connection needs the methods of plugins. */
+  readonly hasMethods: boolean
   /** Calls the verb's `run` on the node. */
   readonly runOn: (node: RemoteStore, input: Parsed) => Promise<unknown>
   /** Prints the verb's result, and returns the exit code. */
@@ -46,7 +48,7 @@ export async function runStandalone(
   verb: VerbWithCode,
   parsed: Parsed,
   behind: readonly string[] | undefined,
-  { guardStore, runOn, print }: Steps,
+  { guardStore, hasMethods, runOn, print }: Steps,
 ): Promise<number> {
   const ended = new AbortController()
   const command = verb.takesCommand === true ? new VerbCommand(cli, behind, () => ended.abort()) : undefined
@@ -54,7 +56,7 @@ export async function runStandalone(
   let connecting: Promise<ConnectedNode> | undefined
   const connect = (): Promise<ConnectedNode> =>
     (connecting ??= guardStore()
-      .then(() => connectNode(cli, verb.plugin))
+      .then(() => connectNode(cli, verb.plugin, hasMethods))
       .then((store) => {
         opened.push({ close: () => store[DISCONNECT]() })
         return { store, run: (input) => runOn(store, input) }

@@ -1,14 +1,8 @@
 /**
  * The life of a lazy client, from its first attempt to connect until `close`. All stores of the client share it.
  *
- * The client's real store is built from the node's "hello", the first message on a connection. Its states only move on:
- *
- *   state        `#hello`   `#assembled`   new calls of plugin methods run in
- *   connecting   unset      unset          `earlyMethods`
- *   connected    set        unset          `earlyMethods`; building the store has failed, and each call tries again
- *   assembled    set        set            the real store's runner, unless `mustRunEarly`
- *
- * A call stays with the runner that has accepted it, so `close` ends both runners. It may begin in any state.
+ * The client's real store is built from the node's "hello", the first message on a connection. If that fails, each call
+ * tries again. Until then, the client offers all methods of plugins whose code it has. `close` may begin at any time.
  */
 import { assert } from '../../core/base/assert.ts'
 import type { StoreDefaults } from '../../engine/api/store.ts'
@@ -19,45 +13,41 @@ import type { CallLimits } from '../../engine/private-interfaces/call-limits.ts'
 import type { MethodRunner } from '../../engine/plugin-host/client-methods.ts'
 import type { NodeHello } from '../protocol/messages.ts'
 import type { EndpointClient } from './client.ts'
-import { type RemoteMethodsParts, knownOperations, methodsBeforeHello } from './remote-methods.ts'
+import { type ClientCode, knownMethods, knownOperations } from './remote-methods.ts'
 import type { RemoteStore } from './remote-store.ts'
-
-/** A client's real store, and the runner for that store's plugin methods. */
-export type Assembled = { readonly store: RemoteStore; readonly methods: MethodRunner }
 
 export interface LazyParts {
   /** Makes the connections, and holds the calls that wait for one. */
   readonly client: EndpointClient
   /** How long a call without a timeout of its own waits for the first connection. */
   readonly timeoutMs: number
-  /** The plugins whose code this process has, and what is needed to run their methods. */
-  readonly plugins: RemoteMethodsParts
-  readonly assemble: (hello: NodeHello) => Assembled
+  /** Runs the methods of plugins, before and after the hello. */
+  readonly methods: MethodRunner
+  readonly code: ClientCode
+  /** Builds the real store, and gives `methods` the methods that fit the node. */
+  readonly assemble: (hello: NodeHello) => RemoteStore
 }
 
 export class LazyConnection {
   readonly client: EndpointClient
-  /** Runs the methods of plugins that are called before the hello. */
-  readonly earlyMethods: MethodRunner
+  readonly methods: MethodRunner
   /** See `LazyParts.timeoutMs`. */
   readonly #timeoutMs: number
   /** The operations of plugins that the client knows without a hello, by name. */
   readonly #operations: ReadonlyMap<string, PluginMethod>
   readonly #assemble: LazyParts['assemble']
-  #hello: NodeHello | undefined
-  #assembled: Assembled | undefined
-  #isClosing = false
+  #rootStore: RemoteStore | undefined
 
   /** Begins to connect in the background. */
-  constructor({ client, timeoutMs, plugins, assemble }: LazyParts) {
+  constructor({ client, timeoutMs, methods, code, assemble }: LazyParts) {
     this.client = client
+    this.methods = methods
     this.#timeoutMs = timeoutMs
     this.#assemble = assemble
-    this.#operations = knownOperations(plugins)
+    this.#operations = knownOperations(code)
     for (const [name, method] of this.#operations) addPluginMethod(name, method)
-    this.earlyMethods = methodsBeforeHello(this.#operations, plugins)
-    client.queue.keepDialling((hello) => {
-      this.#hello = hello
+    methods.offer(knownMethods(code, (name) => !this.#operations.has(name)))
+    client.queue.keepDialling(() => {
       try {
         // The hello may list plugin operations that the client did not know. Building the store makes them callable.
         this.rootStore()
@@ -69,23 +59,19 @@ export class LazyConnection {
 
   /** Whether a hello has arrived. It stays true if the connection is lost. */
   get hasConnected(): boolean {
-    return this.#hello !== undefined
-  }
-
-  /** Whether an early method has been called but has not started, because its code is still loading. */
-  get isMethodLoading(): boolean {
-    return this.earlyMethods.order.mustWait
+    return this.client.knownHello !== undefined
   }
 
   get hello(): NodeHello {
-    assert(this.#hello !== undefined, 'the client has connected')
-    return this.#hello
+    const { knownHello } = this.client
+    assert(knownHello !== undefined, 'the client has connected')
+    return knownHello
   }
 
   /** Returns the real store, without any defaults from `with`, and builds it the first time. Needs the hello. */
   rootStore(): RemoteStore {
-    this.#assembled ??= this.#assemble(this.hello)
-    return this.#assembled.store
+    this.#rootStore ??= this.#assemble(this.hello)
+    return this.#rootStore
   }
 
   // ------------------------------------------------------------------------------------ without the hello
@@ -123,42 +109,19 @@ export class LazyConnection {
     return checkCall(rules, defaults, options as object | undefined, ownNames)
   }
 
-  // ------------------------------------------------------------------------------------ the two runners
-
-  /**
-   * Whether `earlyMethods` has to run a new call of this method, even if the client has connected. There are two cases:
-   * - An early method has not started yet, and the call must queue behind it.
-   * - `close` is waiting for an early method, and the call may come from that method.
-   */
-  mustRunEarly(name: string): boolean {
-    const isAwaitedByClose = this.#isClosing && this.earlyMethods.isBusy
-    return (this.isMethodLoading || isAwaitedByClose) && name in this.earlyMethods.owners
-  }
+  // ------------------------------------------------------------------------------------ closing
 
   /**
    * Ends the plugin methods first and the client afterwards, because a method may need the node to clean up, for
    * example to release a lock.
    */
   async close(): Promise<void> {
-    // Calls that are queued behind a loading method were made before `close`, so let them start.
-    const queuedCalls = this.earlyMethods.started()
-    if (queuedCalls !== undefined) await queuedCalls
-
-    this.#isClosing = true
-    const earlyCleanup = this.earlyMethods.close()
+    const { methods } = this
+    const cleanup = methods.close()
     // A method in progress may have further calls to make, and `client.finish` would refuse them. So connect now.
-    const needsConnection = !this.hasConnected && this.earlyMethods.isBusy
-    if (needsConnection) await Promise.race([this.client.queue.dialNow(), earlyCleanup])
-
-    const cleanup = this.#assembled?.methods.close()
-    const isCleaningUp = earlyCleanup !== undefined || cleanup !== undefined
+    if (!this.hasConnected && methods.isBusy) await Promise.race([this.client.queue.dialNow(), cleanup])
     // If the client has never connected, the methods hold nothing on a node. A cleanup would only wait for a connection.
-    if (isCleaningUp && this.hasConnected) {
-      await earlyCleanup
-      await cleanup
-    }
-
-    const { shutdownLeftMs } = this.#assembled?.methods ?? this.earlyMethods
-    await this.client.finish(shutdownLeftMs)
+    if (cleanup !== undefined && this.hasConnected) await cleanup
+    await this.client.finish(methods.shutdownLeftMs)
   }
 }

@@ -12,16 +12,7 @@
  * - A "method" runs in the caller's process, and reaches the node through calls of the store.
  *
  * A method that is called before the first connection is an "early method". It starts without waiting for the hello,
- * and only its own calls of the store wait. But its code may have to be loaded first. If the application calls such a
- * method and then `put`, the `put` is queued until the method has started, so that it does not overtake the method.
- *
- * So there are three routes, which have the same interface:
- *
- *   call                                   an early method is loading   otherwise
- *   `get`, `put`, a plugin's operation     `#afterMethods`              `#route()`
- *   `entries`, a stream such as `watch`    `#route()`                   `#route()`
- *
- * `#route()` is `#afterHello` until the first connection, and the `RemoteStore` from then on.
+ * and only its own calls of the store wait.
  */
 import type { Store, StoreDefaults } from '../../engine/api/store.ts'
 import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.ts'
@@ -32,13 +23,10 @@ import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD } from '../../e
 import type { StoreOperation } from '../../engine/calls/operation.ts'
 import { type PluginMethod, StoreMethods } from '../../engine/calls/store-methods.ts'
 import { OperationStream } from '../../engine/plugin-host/operations/operation-stream.ts'
-import { type Deferral, DeferredStore } from '../waiting-calls/deferred-store.ts'
+import { DeferredStore, type Route } from '../waiting-calls/deferred-store.ts'
 import { LazyConnection, type LazyParts } from './lazy-connection.ts'
 import { checkOffered } from './remote-methods.ts'
 import type { Remote, RemoteStore } from './remote-store.ts'
-
-/** Where a call goes: to the real store, or to a queue that holds it back. */
-type Route = Pick<RemoteStore, typeof INVOKE | typeof INVOKE_PLUGIN | 'entries'>
 
 /**
  * Stands in front of one `RemoteStore`. The public functions, such as `get`, come from `StoreMethods`, and call the
@@ -51,8 +39,6 @@ class LazyClientStore extends StoreMethods {
   readonly #buildRemote: () => RemoteStore
   /** Holds calls back until the first connection, and then makes them on the `RemoteStore`. */
   readonly #afterHello: Route
-  /** Holds calls back while an early method's code is loading, and then makes them on this store again. */
-  readonly #afterMethods: Route
   /** The results of `#storeForMethod`, by the name of the method. */
   readonly #methodStores = new Map<string, LazyClientStore>()
   #cachedRemote: RemoteStore | undefined
@@ -67,14 +53,19 @@ class LazyClientStore extends StoreMethods {
     this.#limits = limits
     this.#buildRemote = buildRemote
     const { client } = connection
-    const { order } = connection.earlyMethods
-    this.#afterHello = this.#waitingRoute(client.whenConnected.bind(client), () => this.#remote())
-    this.#afterMethods = this.#waitingRoute(order.inTurn.bind(order), () => this)
+    this.#afterHello = new DeferredStore({
+      clock: client.clock,
+      defaults: limits,
+      knowsTimeout: false,
+      check: (options, allowed) => connection.check(limits, options, allowed),
+      wait: (deadline, args, run) => client.whenConnected(deadline, args, run),
+      store: () => this.#remote(),
+    })
   }
 
   /** Makes one of the store's own calls, such as `get` or `put`. */
   override [INVOKE](operation: StoreOperation, ...args: unknown[]): Promise<unknown> {
-    return this.#routeInOrder()[INVOKE](operation, ...args)
+    return this.#route()[INVOKE](operation, ...args)
   }
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
@@ -83,34 +74,24 @@ class LazyClientStore extends StoreMethods {
 
   /** Calls an operation of a plugin. */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, input: unknown): unknown {
-    const { isStream, isResumable } = this.#connection.describe(name, method)
-    const route = isStream ? this.#route() : this.#routeInOrder()
-    const result = route[INVOKE_PLUGIN](name, method, input)
-    if (isResumable === true && result instanceof OperationStream)
+    const described = this.#connection.describe(name, method)
+    const result = this.#route()[INVOKE_PLUGIN](name, described, input)
+    if (described.isResumable === true && result instanceof OperationStream)
       result.endQuietlyOnClose(() => this.#connection.client.calls.isRefusing)
     return result
   }
 
   override readonly with = (defaults: StoreDefaults & LimitsRequest): Store => {
-    // While an early method is loading, the new store must be lazy too, or its calls would overtake the method. But
-    // `limitsOf` calls `with` only to be told the limits, and makes no call on the new store.
-    const reportLimits = defaults?.[REPORT_LIMITS]
-    const staysLazy = this.#connection.isMethodLoading && reportLimits === undefined
-    const remote = staysLazy ? undefined : this.#availableRemote()
+    const remote = this.#availableRemote()
     if (remote !== undefined) return remote.with(defaults)
 
-    reportLimits?.(this.#connection.provisionalLimits(this.#limits))
+    defaults?.[REPORT_LIMITS]?.(this.#connection.provisionalLimits(this.#limits))
     const changed = copyOptions(defaults)
     const limits = this.#connection.limitsWith(this.#limits, changed)
     return new LazyClientStore(this.#connection, limits, () => this.#remote().with(changed))
   }
 
   // ------------------------------------------------------------------------------------ routes
-
-  /** The route of a call that must not overtake an early method. */
-  #routeInOrder(): Route {
-    return this.#connection.isMethodLoading ? this.#afterMethods : this.#route()
-  }
 
   #route(): Route {
     return this.#availableRemote() ?? this.#afterHello
@@ -134,45 +115,23 @@ class LazyClientStore extends StoreMethods {
     return this.#cachedRemote
   }
 
-  /** Returns a route that holds each call back with `wait`, and then makes it on `store()`. */
-  #waitingRoute(wait: Deferral['wait'], store: Deferral['store']): Route {
-    const connection = this.#connection
-    const deferred = new DeferredStore({
-      clock: connection.client.clock,
-      defaults: this.#limits,
-      knowsTimeout: false,
-      check: (options, allowed) => connection.check(this.#limits, options, allowed),
-      wait,
-      store,
-    })
-    return {
-      [INVOKE]: (operation, ...args) => deferred.invoke(operation, args),
-      [INVOKE_PLUGIN]: (name, method, input) =>
-        deferred.invokePlugin(name, connection.describe(name, method), input),
-      entries: (options) => deferred.entries(options),
-    }
-  }
-
   // ------------------------------------------------------------------------------------ methods of plugins
 
   override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
-    const remote = this.#availableRemote()
-    return remote === undefined
-      ? this.#connection.earlyMethods.isBuiltin(name)
-      : remote[IS_BUILTIN_METHOD](name)
+    return this.#connection.methods.isBuiltin(name)
   }
 
   /** Calls a method of a plugin. Returns undefined if no method of that name is known. */
   override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
-    const remote = this.#connection.mustRunEarly(name) ? undefined : this.#availableRemote()
+    const remote = this.#availableRemote()
     if (remote !== undefined) return remote[INVOKE_METHOD](name, args)
 
     // Start the method without waiting for a connection. A wait here could not honour the caller's timeout and signal,
     // because only the method knows which of its arguments hold them.
-    const { earlyMethods } = this.#connection
-    const plugin = earlyMethods.owners[name]
+    const { methods } = this.#connection
+    const plugin = methods.owners[name]
     if (plugin === undefined) return undefined
-    return earlyMethods.call(name, this.#storeForMethod(name, plugin), args)
+    return methods.call(name, this.#storeForMethod(name, plugin), args)
   }
 
   /**

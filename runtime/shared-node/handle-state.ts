@@ -3,11 +3,8 @@
  * progress. From these it decides the route of each new call, and what `close` has to wait for.
  *
  * A call goes directly to a node in this thread, or through the client. The invariant is that no write overtakes an
- * earlier one. Two things could let it, and `routeOf` rules out both:
- *
- * - An earlier call of a plugin's method is still loading its code. The write then waits.
- * - This process has just taken over, and an earlier write is still on its way through the client. Calls then stay with
- *   the client until no write is left there.
+ * earlier one. If this process has just taken over, an earlier write may still be on its way through the client. Calls
+ * then stay with the client until no write is left there.
  */
 import { waitAtMost } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
@@ -19,7 +16,6 @@ import { EndpointClient } from '../client/client.ts'
 import { dialerOf } from '../client/dialer.ts'
 import type { OpenNode } from '../lifecycle/embedded-node.ts'
 import { systemPorts } from '../system/system-ports.ts'
-import type { CallKind } from './call-kinds.ts'
 import type { NodeAccess } from './handle.ts'
 
 export class SharedHandleState {
@@ -45,14 +41,16 @@ export class SharedHandleState {
     this.client = access.client
   }
 
-  /** Returns the node if the order of writes allows a direct call. Once the handle is closed, `client` refuses calls. */
-  routeOf(kind: CallKind): OpenNode | 'client' | 'wait' {
-    if (kind.followsMethods && this.methods.order.mustWait) return 'wait'
-    if (this.isClosed || this.#clientWrites > 0) return 'client'
-    return this.access.directNode ?? 'client'
+  /** The node, if the order of writes allows a direct call. Once the handle is closed, `client` refuses calls. */
+  get directNode(): OpenNode | undefined {
+    return this.isClosed || this.#clientWrites > 0 ? undefined : this.access.directNode
   }
 
-  /** Makes `finish` wait for a call. */
+  /**
+   * Makes `finish` wait for a call.
+   *
+   * @param blocksDirectCalls true for a write through the client, which later calls must not overtake.
+   */
   async trackCall<R>(call: Promise<R>, blocksDirectCalls: boolean): Promise<R> {
     this.#calls.begin()
     if (blocksDirectCalls) this.#clientWrites++

@@ -1,6 +1,7 @@
 /**
- * Accepts the calls of a store that cannot run them yet, and makes them later. For example, the node is restarting, a
- * client is not connected, or an earlier call is still loading the code of a plugin's method.
+ * Accepts the calls of a store that cannot run them yet, and makes them later. For example, the node is restarting, or a
+ * client is not connected. It has the same entry points as the real store, so a store in front of both only has to
+ * choose a `Route` for each call.
  *
  * Each call goes through three steps. Its arguments are copied, because the caller may change them meanwhile. It then
  * waits. Finally it is made on the real store, normally with the time that it has left. If a `put` has a timeout of
@@ -20,7 +21,10 @@ import type { StoreOperation } from '../../engine/calls/operation.ts'
 import { ViewEntries } from '../../engine/calls/scan/view-revision.ts'
 import type { PluginMethod, StoreMethods } from '../../engine/calls/store-methods.ts'
 
-export interface Deferral {
+/** Where a call goes: to a real store, or to a `DeferredStore`. */
+export type Route = Pick<InstanceType<typeof StoreMethods>, typeof INVOKE | typeof INVOKE_PLUGIN | 'entries'>
+
+interface Deferral {
   readonly clock: Clock
   /** The default options of the store on which the calls are made. */
   readonly defaults: StoreDefaults
@@ -39,10 +43,10 @@ export interface Deferral {
    */
   readonly wait: <R>(deadline: Deadline, args: unknown, run: () => R) => Promise<Awaited<R>>
   /** The store that takes a call after its wait. */
-  readonly store: () => InstanceType<typeof StoreMethods>
+  readonly store: () => Route
 }
 
-export class DeferredStore {
+export class DeferredStore implements Route {
   readonly #deferral: Deferral
 
   constructor(deferral: Deferral) {
@@ -50,7 +54,7 @@ export class DeferredStore {
   }
 
   /** Defers a built-in call, such as `put`. `args` holds `operation.arity` arguments, followed by the options. */
-  async invoke(operation: StoreOperation, args: readonly unknown[]): Promise<unknown> {
+  async [INVOKE](operation: StoreOperation, ...args: unknown[]): Promise<unknown> {
     const { check, wait, store, knowsTimeout } = this.#deferral
     const params = args.slice(0, operation.arity).map(copyArgument)
     const options = copyOptions(args[operation.arity])
@@ -62,14 +66,14 @@ export class DeferredStore {
   }
 
   /** Defers `db.entries`. The wait begins only when the caller asks for the first entry. */
-  entries<T>(options: EntriesOptions | undefined): Entries<T> {
+  entries<T>(options?: EntriesOptions): Entries<T> {
     const { check, wait, store } = this.#deferral
     const copy = copyOptions(options)
     return relayedEntries(() => wait(check(copy, OPTIONS.entries), copy, () => store().entries<T>(copy)))
   }
 
   /** Defers an operation that a plugin adds to the store. Its one argument holds both its input and its options. */
-  invokePlugin(name: string, method: PluginMethod, rawInput: unknown): unknown {
+  [INVOKE_PLUGIN](name: string, method: PluginMethod, rawInput: unknown): unknown {
     const invoke = (input: unknown): unknown => this.#deferral.store()[INVOKE_PLUGIN](name, method, input)
     const input = copyOptions(rawInput)
     return method.isStream ? this.#stream(name, input, invoke) : this.#result(input, invoke)

@@ -37,7 +37,7 @@ import type { StoreOperation } from '../../../engine/calls/operation.ts'
 import type { ReadHooks } from '../../../engine/calls/read-hooks-of.ts'
 import { type PluginMethod, StoreMethods } from '../../../engine/calls/store-methods.ts'
 import type { StreamInput } from '../../protocol/stream-position.ts'
-import { DeferredStore, relayedEntries } from '../../waiting-calls/deferred-store.ts'
+import { DeferredStore, type Route, relayedEntries } from '../../waiting-calls/deferred-store.ts'
 import type { NodeControl } from '../node-control.ts'
 import { continuedStream } from './continued-stream.ts'
 import type { RestartingHandleState } from './handle-state.ts'
@@ -63,8 +63,13 @@ export class RestartingStore extends StoreMethods {
     return this.#state.nodeStoreFor(this, this.#defaults)
   }
 
-  // A call waits during a restart, and otherwise goes to the node. There, `rethrow` corrects the error of a call that
-  // a restart interrupts. The choice is written out for each kind of call, because a callback would slow every call.
+  /**
+   * A call waits during a restart, and otherwise goes to the node. Pass its error through `rethrow`, which corrects the
+   * error of a call that a restart interrupts.
+   */
+  get #route(): Route {
+    return this.#state.isRestarting ? this.#waitingStore() : this.#nodeStore
+  }
 
   override [INVOKE](
     operation: StoreOperation,
@@ -72,18 +77,13 @@ export class RestartingStore extends StoreMethods {
     second?: unknown,
     third?: unknown,
   ): Promise<unknown> {
-    if (this.#state.isRestarting) return this.#waitingStore().invoke(operation, [first, second, third])
-    return this.#nodeStore[INVOKE](operation, first, second, third).catch(this.#state.rethrow)
+    return this.#route[INVOKE](operation, first, second, third).catch(this.#state.rethrow)
   }
 
   #invokePlugin(name: string, method: PluginMethod, input: unknown): unknown {
-    if (this.#state.isRestarting) {
-      const waiting = this.#waitingStore().invokePlugin(name, method, input)
-      if (waiting instanceof OperationStream && this.#control.isResumable(name))
-        waiting.endQuietlyOnClose(() => this.#state.restarter.result?.reason === 'closed')
-      return waiting
-    }
-    const result = this.#nodeStore[INVOKE_PLUGIN](name, method, input)
+    const result = this.#route[INVOKE_PLUGIN](name, method, input)
+    if (this.#state.isRestarting && result instanceof OperationStream && this.#control.isResumable(name))
+      result.endQuietlyOnClose(() => this.#state.restarter.result?.reason === 'closed')
     return result instanceof Promise ? result.catch(this.#state.rethrow) : result
   }
 
@@ -156,8 +156,7 @@ export class RestartingStore extends StoreMethods {
 
   override entries<T = unknown>(options?: EntriesOptions): Entries<T> {
     const copy = copyOptions(options)
-    const currentStore = () => (this.#state.isRestarting ? this.#waitingStore() : this.#nodeStore)
-    return relayedEntries(() => currentStore().entries<T>(copy), this.#state.rethrow)
+    return relayedEntries(() => this.#route.entries<T>(copy), this.#state.rethrow)
   }
 
   /**

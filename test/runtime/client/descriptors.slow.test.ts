@@ -1,4 +1,4 @@
-// A client loads the code of a plugin's methods, and its logger, at their first call. That fails without file descriptors.
+// `connect` loads the code of the plugins' methods and of the logger, so that their first call needs no file descriptor.
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -23,12 +23,12 @@ const PROGRAM = `
   await db.close()
 `
 
-test('methods work again after a moment without file descriptors', needs('a POSIX shell'), async (t) => {
+test('the first call of a method works without file descriptors', needs('a POSIX shell'), async (t) => {
   const dir = await temporary(t)
   await fileNode(t, dir, { plugins: { coordination: true } })
   const node = [process.execPath, '--input-type=module', '--eval', PROGRAM, join(dir, 'data')]
   const { stdout } = await promisify(execFile)('sh', ['-c', 'ulimit -n 256; exec "$@"', 'sh', ...node], {
     cwd: import.meta.dirname,
   })
-  assert.equal(stdout, 'fails works\n')
+  assert.equal(stdout, 'works works\n')
 })

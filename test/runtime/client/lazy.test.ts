@@ -176,8 +176,6 @@ test('a burst of messages waits for the first connection, until its deadline or 
   const clock = stopSystemClock(t)
   const { dir, db } = await early(t)
   const abort = new AbortController()
-  // This call loads the code of `publish`, so that the following calls start before the clock moves.
-  await fails(db.publish('', 'no channel'), 'INVALID_ARGUMENT')
   // These fill the publisher's window, so the publisher itself enforces the limits of the later messages.
   const large = Array.from({ length: 5 }, () => db.publish('news', 'x'.repeat(500_000)))
   const plain = db.publish('news', 'plain')

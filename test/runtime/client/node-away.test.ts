@@ -6,7 +6,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { ConcordError } from '../../../core/errors.ts'
-import { definePlugin } from '../../../engine/plugin.ts'
+import { type MethodContext, definePlugin } from '../../../engine/plugin.ts'
 import { type ConnectOptions, type Remote, connect } from '../../../runtime/index.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import { stopSystemClock } from '../../support/clock.ts'
@@ -65,6 +65,21 @@ for (const lazy of [false, true]) {
     assert.equal(await b.lock('job', LONG, () => 'held'), 'held')
     assert.deepEqual(await c.query({ prefix: 'none/' }).toArray(), [])
     await until('the option is known', () => d.put('k', 1, { compress: true }).catch(() => undefined))
+  })
+
+  test(`${client} keeps the order of writes while it connects to learn of a plugin`, async (t) => {
+    const dir = await temporary(t)
+    const previous = await fileNode(t, dir)
+    const methods = { mark: ({ store }: MethodContext) => store.put('marked', 'first') }
+    const marker = definePlugin({ name: 'marker', version: '1.0.0', apiVersion: 1, setup() {}, methods })
+    const a = await clientOf(t, join(dir, 'data'), { lazy })
+    const b = await clientOf(t, join(dir, 'data'), { lazy, use: [marker] })
+    await Promise.all([a.ready(), b.ready()])
+    await previous.close()
+    const node = await fileNode(t, dir, { use: [marker], plugins: { query: true, marker: true } })
+    await Promise.all([a.deleteWhere({ prefix: 'user/' }), a.put('user/1', 'later')])
+    await Promise.all([(b as Remote & { mark(): Promise<unknown> }).mark(), b.put('marked', 'later')])
+    assert.deepEqual(await node.getMany(['user/1', 'marked']), ['later', 'later'])
   })
 }
 

@@ -148,7 +148,7 @@ async function callOver(wire: Wire, call: (db: Store) => Promise<unknown>): Prom
   const dial = async (): Promise<Socket> =>
     sockets.pop() ?? Promise.reject(new ConcordError('CANNOT_CONNECT', 'cut', { retryable: false }))
   const dialer = { alternatives: 1, endsInSilence: false, dial, moveOn: () => undefined }
-  const parts = { dialer, readDialers: [], token: undefined, timeoutMs: 60_000, builtins: {}, use: [] }
+  const parts = { dialer, readDialers: [], token: undefined, timeoutMs: 60_000 }
   const opening = openClient(parts as never)
   const state = { isOver: false }
   const outcome = opening
