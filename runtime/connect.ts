@@ -67,7 +67,7 @@ export interface ConnectOptions {
   readonly ca?: string
   /**
    * Matters only if you connect to several nodes. If true (the default), the client keeps a connection to each node,
-   * and the nodes take turns answering when you read keys with `consistency: 'eventual'`. If false, those reads go to
+   * and rotates among the nodes when you read keys with `consistency: 'eventual'`. If false, those reads go to
    * the same node as all other calls.
    */
   readonly spreadReads?: boolean | undefined

@@ -1,6 +1,6 @@
 /**
  * Lets a client reach a node that is slow to accept it. A Node.js process accepts one connection in each pass of its
- * event loop. If a pass takes 200 ms and 200 clients dial at once, the last one has its turn after 40 s. A client that
+ * event loop. If a pass takes 200 ms and 200 clients dial at once, the last one is accepted after 40 s. A client that
  * closed its socket after 5 s would lose its place in that queue, and the node would only ever find closed sockets.
  *
  * But a busy node looks just like a frozen one, so the client cannot simply wait longer. An attempt to connect is

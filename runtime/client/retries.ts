@@ -14,7 +14,7 @@ import { AbortError, ConcordError } from '../../core/errors.ts'
 import { isTransformRefusal } from '../../core/hooks/tap-errors.ts'
 import { restoredBetween } from './cluster-binding.ts'
 import type { ClientRequest, Link, Links } from './request.ts'
-import type { SendOrder, Turn } from './send-order.ts'
+import type { SendOrder, SendPlace } from './send-order.ts'
 
 /** The pause after all endpoints have failed. */
 export const PAUSE_MS = 100
@@ -135,8 +135,8 @@ export class Retries {
   }
 
   /** Throws if repeating the write could overwrite a later write. The caller gets the error of the last attempt. */
-  checkNotOvertaken(order: SendOrder, turn: Turn): void {
-    if (order.isOvertaken(turn, this.#isInDoubt))
+  checkNotOvertaken(order: SendOrder, place: SendPlace): void {
+    if (order.isOvertaken(place, this.#isInDoubt))
       throw new UnsafeToRepeat('the write was overtaken', { cause: this.#lastError })
   }
 

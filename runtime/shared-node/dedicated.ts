@@ -3,8 +3,8 @@
  *
  * With that option, several processes use one data directory. One of them, the owner, runs the node, and the others
  * connect to it and stand by to take over. A `Participant` plays this part for one process. The process of
- * `concord start` is "dedicated": its only job is to run the node. So if another process is the owner, it waits for its
- * turn. And when its own node ends, it ends too, instead of going on as a client.
+ * `concord start` is "dedicated": its only job is to run the node. So if another process is the owner, it waits to take
+ * over. And when its own node ends, it ends too, instead of going on as a client.
  *
  * The process stays only if its node is restarted. With some configs, a node that fails for certain reasons
  * (`restartReasons`) is replaced by a new node. For example, a node that was removed from its cluster may start again
