@@ -76,7 +76,8 @@ for (const lazy of [false, true]) {
     const b = await clientOf(t, join(dir, 'data'), { lazy, use: [marker] })
     await Promise.all([a.ready(), b.ready()])
     await previous.close()
-    const node = await fileNode(t, dir, { use: [marker], plugins: { query: true, marker: true } })
+    const plugins = { query: true, marker: true }
+    const node = await fileNode(t, dir, { use: [marker], plugins })
     await Promise.all([a.deleteWhere({ prefix: 'user/' }), a.put('user/1', 'later')])
     await Promise.all([(b as Remote & { mark(): Promise<unknown> }).mark(), b.put('marked', 'later')])
     assert.deepEqual(await node.getMany(['user/1', 'marked']), ['later', 'later'])
