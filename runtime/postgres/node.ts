@@ -333,9 +333,11 @@ export class PostgresNode extends Node implements StartableLog {
 
   // ------------------------------------------------------------------------------------- snapshots
 
-  snapshot(): Promise<{ readonly index: number; readonly revision: number }> {
-    const { refusal } = this
-    return refusal === undefined ? this.sharedSnapshots.take() : Promise.reject(refusal)
+  async snapshot(): Promise<{ readonly index: number; readonly revision: number }> {
+    if (this.refusal !== undefined) throw this.refusal
+    // The process with the other state may have left since the last heartbeat.
+    if (this.snapshots.inDoubt) await this.processes.compareAgain()
+    return this.sharedSnapshots.take()
   }
 
   snapshotBeforeClose(timeoutMs: number): Promise<void> {

@@ -9,6 +9,7 @@
 import type { Member } from '../../core/api/status.ts'
 import type { Clock } from '../../core/base/time.ts'
 import { type HeartbeatSchedule, SOON_MS } from './heartbeat-schedule.ts'
+import type { Position } from './log-table.ts'
 import { hasEnded, placeOfThisProcess } from './process-place.ts'
 import type { Place, Report } from './process-report.ts'
 import type { ListedProcess } from './process-summary.ts'
@@ -33,6 +34,7 @@ export type Need = 'members' | 'heartbeat' | 'reports'
 interface OwnProcess {
   readonly id: string
   phase(): Phase
+  position(): Position
   report(place: Place, nowMs: number): Report
   /** Called whenever a reading has renewed the roster. */
   onRead(others: readonly ListedProcess[]): void
@@ -98,7 +100,8 @@ export class ProcessRoster {
     const { isAfterOutage } = this.#schedule
     this.#lastHeartbeatMs = nowMs
     const report = this.#process.report(this.#place, nowMs)
-    const listed = await this.#table.beat(this.#process.id, report, { isAfterOutage })
+    const position = this.#process.position()
+    const listed = await this.#table.beat(this.#process.id, report, { isAfterOutage, position })
     if (isAfterOutage) this.#schedule.outageReported()
     return listed
   }

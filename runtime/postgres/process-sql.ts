@@ -24,6 +24,7 @@
  */
 import { epochIsCurrent, sql } from './log-sql.ts'
 import { SUMMARY } from './process-summary.ts'
+import { isInHistory } from './snapshot-table.ts'
 
 export const HEARTBEAT_MS = 5000
 /** A process is silent when its last heartbeat is older than this. It has then missed two heartbeats. */
@@ -76,15 +77,24 @@ export const listStatement = (s: string): string => `
 
 /** The parameters of a heartbeat, after the two of `listStatement`. */
 const [OWN_ID, OWN_REPORT, IS_AFTER_OUTAGE] = ['$3::text', '$4::text', '$5::bool']
+/** The last entry of the log that the process has received. */
+const [OWN_INDEX, OWN_ORIGIN, OWN_EPOCH] = ['$6::int8', '$7::text', '$8::int8']
+
+/** An SQL condition: this server has not lost that entry. If its row was compacted, only its epoch can show that. */
+const hasOwnHistory = (s: string): string => `coalesce(
+  (select origin = ${OWN_ORIGIN} from ${s}.log where store = ${STORE} and idx = ${OWN_INDEX}),
+  ${isInHistory(s, OWN_INDEX, OWN_EPOCH)})`
 
 /** A heartbeat. Each step uses only steps above it. All see the table as it was before the statement. */
 export const heartbeatStatement = (s: string): string => sql`
   with server as materialized (${serverOf(s)}),
 
     // 1. Store the report. After a silence, begin a new series of heartbeats, which also withdraws a notice.
+    // If a failover has lost entries that the process has received, store nothing, and so skip the steps 2 and 3. The
+    // hashes, indexes and revisions in its report would be taken for those of this server's history.
     own_row as (
       insert into ${s}.processes as p (store, id, started_ms, ${SERIES_START}, seen_ms, report)
-      select ${STORE}, ${OWN_ID}, ms, ms, ms, ${OWN_REPORT} from server, ${ASYNCHRONOUS}
+      select ${STORE}, ${OWN_ID}, ms, ms, ms, ${OWN_REPORT} from server, ${ASYNCHRONOUS} where ${hasOwnHistory(s)}
       on conflict (store, id) do update set seen_ms = excluded.seen_ms, report = excluded.report, ${SERIES_START} =
         case when excluded.seen_ms - p.seen_ms between 0 and ${SILENT_MS} then p.${SERIES_START} else excluded.seen_ms end
       returning seen_ms - ${SERIES_START} as series_ms),

@@ -7,6 +7,7 @@
  * by which a heartbeat removes the rows of dead processes.
  */
 import type { Database } from './connection/database.ts'
+import type { Position } from './log-table.ts'
 import { type Report, decodeReport, encodeReport } from './process-report.ts'
 import { heartbeatStatement, listStatement, readStatement, removeStatement } from './process-sql.ts'
 import { type ListedProcess, type Liveness, Summaries } from './process-summary.ts'
@@ -54,11 +55,17 @@ export class ProcessTable {
   /**
    * Sends a heartbeat, and resolves like `list`, without the processes that it has removed. `isAfterOutage` means that
    * this process has tried in vain to reach the database for longer than `HEARTBEAT_MS` since its last heartbeat.
+   * The report is stored only if the server has not lost `position`, the last entry that this process has received.
    */
-  beat(id: string, report: Report, { isAfterOutage }: { isAfterOutage: boolean }): Promise<ListedProcess[]> {
+  beat(
+    id: string,
+    report: Report,
+    { isAfterOutage, position }: { isAfterOutage: boolean; position: Position },
+  ): Promise<ListedProcess[]> {
+    const { index, origin, epoch } = position
     const statement = heartbeatStatement(this.#database.schema)
     return this.#summaries.fetch((digest) =>
-      this.#query(statement, digest, id, encodeReport(report), isAfterOutage),
+      this.#query(statement, digest, id, encodeReport(report), isAfterOutage, index, origin, epoch),
     )
   }
 

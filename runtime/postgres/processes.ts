@@ -41,6 +41,7 @@ import type { NodeStart, NodeState } from '../../engine/node/node-state.ts'
 import type { CallDeadline } from '../../engine/node/replicated-log.ts'
 import type { Database } from './connection/database.ts'
 import { HeartbeatSchedule, SOON_MS } from './heartbeat-schedule.ts'
+import type { Position } from './log-table.ts'
 import { type Place, type Report, digest } from './process-report.ts'
 import { type Need, type Phase, ProcessRoster, hasRow, nameOf } from './process-roster.ts'
 import type { ListedProcess } from './process-summary.ts'
@@ -84,7 +85,12 @@ export class Processes implements OtherMembers {
   /** An upkeep (a regular heartbeat and what follows it) is running. */
   #isInUpkeep = false
 
-  constructor(node: NodeState, start: NodeStart, database: Database, store: StoreRow) {
+  constructor(
+    node: NodeState & { readonly position: Position },
+    start: NodeStart,
+    database: Database,
+    store: StoreRow,
+  ) {
     this.#node = node
     this.#clock = node.ports.clock
     this.#table = new ProcessTable(database, store)
@@ -94,6 +100,7 @@ export class Processes implements OtherMembers {
     const ownProcess = {
       id: node.id,
       phase: () => this.#phase,
+      position: () => node.position,
       report: this.#report.bind(this),
       onRead: this.#learnFrom.bind(this),
     }
@@ -213,6 +220,16 @@ export class Processes implements OtherMembers {
   async readMembers(deadline: CallDeadline): Promise<Member[]> {
     await this.#waitBriefly(this.roster.refresh('members'), deadline)
     return [...this.roster.members]
+  }
+
+  /**
+   * Reads the table, and so compares the state hashes again.
+   *
+   * @throws `NOT_READY` - the database does not answer. `STOPPED`.
+   */
+  compareAgain(): Promise<void> {
+    const deadline = { deadlineMs: this.#node.nowMs() + HEARTBEAT_MS }
+    return keepAliveDuring(this.#clock, deadline, this.#refreshBy(deadline, 'members'))
   }
 
   async statuses(ownState: MemberState, deadline: CallDeadline): Promise<MemberStatus[]> {
@@ -405,19 +422,25 @@ export class Processes implements OtherMembers {
     const reported = others.flatMap(({ id, liveness, brief }) =>
       brief === undefined || liveness !== 'live' ? [] : { id, hashes: brief.hashes },
     )
+    // Read the log before reporting a difference or stopping. A failover may have lost entries that this process has
+    // applied, which would explain the other hashes. The read then detects the loss, and the node can start again by
+    // itself.
+    const readLog = (): Promise<boolean> =>
+      succeeds(node.readPoint('strong', 0, { deadlineMs: node.nowMs() + HEARTBEAT_MS }))
     try {
       const { isInDoubt, found: difference } = this.#hashes.compare(reported)
       node.snapshots.inDoubt = isInDoubt
-      if (difference !== undefined) node.events.differing(difference)
+      if (difference === undefined) return
+      // A difference is found only once, so report it even if the database has not answered.
+      void readLog().then((isRead) => {
+        if (isRead || node.refusal === undefined) node.events.differing(difference)
+      })
     } catch (error) {
-      // Read the log before stopping. A failover may have lost entries that this process has applied, which would
-      // explain the other hashes. The read then detects the loss, and the node can start again by itself. If the read
-      // fails for another reason, the next heartbeat compares again.
       node.snapshots.inDoubt = true
-      node.readPoint('strong', 0, { deadlineMs: node.nowMs() + HEARTBEAT_MS }).then(
-        () => node.fail(error as Error),
-        () => undefined,
-      )
+      // If the read fails for another reason than a loss, the next heartbeat compares again.
+      void readLog().then((isRead) => {
+        if (isRead) node.fail(error as Error)
+      })
     }
   }
 }

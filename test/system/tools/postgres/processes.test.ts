@@ -547,6 +547,28 @@ test('of two processes with different states none takes a snapshot; a third deci
   await sound.cluster.snapshot()
 })
 
+test('a snapshot on request succeeds as soon as the process with the other state has left', async (t) => {
+  const store = newStore(t)
+  const faulty = await store.start('faulty', withCounter(counterOf(1, 1)))
+  const differences: unknown[] = []
+  const observer = definePlugin({
+    name: 'observer',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: ({ telemetry }) => void telemetry.on('state.differs', (event) => differences.push(event)),
+  })
+  const config = { use: [counter, observer], plugins: { counter: true, observer: true } }
+  const sound = await store.start('sound', config as Config)
+  await sound.plugin(counter).count()
+  await until('the difference is reported', async () => {
+    await Promise.all([names(faulty), names(sound)])
+    return differences.length > 0
+  })
+  await assert.rejects(sound.cluster.snapshot(), { code: 'NOT_READY', message: /different states/ })
+  await leave(faulty)
+  await sound.cluster.snapshot()
+})
+
 test('without the database the members are those last seen, and they are still listed after its crash', async (t) => {
   const store = newStore(t)
   await store.start('a', withCounter(counter))
