@@ -11,7 +11,7 @@
  */
 import { isPluginSpace, memoryOf } from '../../core/machine/index.ts'
 import type { PeerStats } from '../ports.ts'
-import type { NodeId, PeerStatus } from '../../core/raft/index.ts'
+import type { Membership, NodeId, PeerStatus } from '../../core/raft/index.ts'
 import type { NodeState } from './node-state.ts'
 import type { LogFigures, LogStatus } from './replicated-log.ts'
 
@@ -72,6 +72,11 @@ export interface NodeFigures {
      * manages the members, and on PostgreSQL.
      */
     readonly wantedVoters: number | null
+    /**
+     * Lists of voters' ids. A write needs a majority of each list. There is one list, except during a change of the
+     * voters: then the new voters are followed by the old ones. On PostgreSQL there is none.
+     */
+    readonly voterSets: readonly (readonly string[])[]
     readonly commitIndex: number
     readonly appliedIndex: number
     readonly lastIndex: number
@@ -177,6 +182,8 @@ interface ReplicationFacts {
   readonly baseIndex: number
   readonly logBytes: number
   readonly leaseLapseCount: number
+  /** Undefined on PostgreSQL. */
+  readonly membership?: Membership
   /** The followers; empty on a node that does not lead. */
   readonly peers: readonly Pick<PeerStatus, 'id' | 'matchIndex' | 'heardAtMs' | 'caughtUp'>[]
 }
@@ -197,6 +204,7 @@ export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures 
       isReady: ready,
       leaderChanges: node.leader.changes,
       wantedVoters: wantedVotersOf(node),
+      voterSets: voterSetsOf(facts),
       commitIndex,
       appliedIndex,
       lastIndex,
@@ -234,6 +242,12 @@ export function figuresOf(node: NodeState, facts: ReplicationFacts): LogFigures 
 function wantedVotersOf({ ports, limits: { autopilot, voters } }: NodeState): number | null {
   if (ports.network === undefined) return null
   return autopilot === undefined ? voters : (autopilot.wantedVoters ?? null)
+}
+
+function voterSetsOf({ membership }: ReplicationFacts): string[][] {
+  if (membership === undefined) return []
+  const { voters, outgoing } = membership
+  return outgoing.length === 0 ? [[...voters]] : [[...voters], [...outgoing]]
 }
 
 function membersOf(node: NodeState, log: LogStatus, { peers: followers }: ReplicationFacts): MemberFigures[] {

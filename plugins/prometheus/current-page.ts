@@ -128,9 +128,8 @@ function writeRaft(page: Page, { figures, events, members: all }: Sources): void
   const { role, leader, term, commitIndex, appliedIndex, leaderChanges, pendingCommands, proposals } =
     figures.raft
   const voters = all.filter((member) => member.role === 'voter')
-  const reachable = voters.filter(({ isReachable }) => isReachable).length
+  const reachable = new Set(voters.filter(({ isReachable }) => isReachable).map(({ id }) => id))
   const processes = figures.members.filter((member) => member.role === 'process').length
-  const quorum = Math.floor(voters.length / 2) + 1
   page.family(raft.hasLeader).add(flag(leader !== null))
   page.family(raft.isReady).add(flag(figures.raft.isReady))
   page.family(raft.isLeader).add(flag(role === 'leader'))
@@ -141,9 +140,14 @@ function writeRaft(page: Page, { figures, events, members: all }: Sources): void
   page.add(all.length - voters.length, 'role="learner"')
   if (processes > 0) page.add(processes, 'role="process"')
   page.family(raft.failuresTolerated)
-  // Writes need a majority of the voters. If 4 of 5 are reachable, the quorum is 3, so one more may fail. A store that
-  // keeps its log in PostgreSQL gets no value here, because its members (role `process`) do not vote.
-  if (processes === 0) page.add(reachable - quorum)
+  // Writes need a majority of the voters. If 4 of 5 are reachable, the quorum is 3, so one more may fail. While the
+  // voters change, writes need a majority of both the old and the new ones, so the smaller margin counts. A store that
+  // keeps its log in PostgreSQL gets no value here, because its members do not vote.
+  const margins = figures.raft.voterSets.map((ids) => {
+    const quorum = Math.floor(ids.length / 2) + 1
+    return ids.filter((id) => reachable.has(id)).length - quorum
+  })
+  if (margins.length > 0) page.add(Math.min(...margins))
   page.family(raft.leaderChanges).add(leaderChanges)
   page.family(raft.proposals).add(proposals.applied, 'outcome="applied"')
   page.add(proposals.notApplied, 'outcome="not-applied"').add(proposals.unknown, 'outcome="unknown"')

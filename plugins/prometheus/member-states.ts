@@ -16,6 +16,7 @@ import type { Context, MemberStatus, NodeFigures } from '../../engine/plugin.ts'
 const MAX_MEMBERS = 100
 
 export interface MemberMetrics {
+  readonly id: string
   readonly name: string
   /** A learner gets the log but has no vote. A `process` is a member of a store that keeps its log in PostgreSQL. */
   readonly role: 'voter' | 'learner' | 'process'
@@ -80,6 +81,7 @@ export class MemberStates {
       const isReachable = isSelf || (this.#reachable.get(id) ?? isConnected === true)
       const lagNow = commitIndex - (isSelf ? raft.appliedIndex : (report?.appliedIndex ?? commitIndex))
       return {
+        id,
         name,
         role,
         isReachable,
