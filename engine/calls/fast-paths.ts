@@ -30,7 +30,7 @@ import { noteRevision } from './scan/view-revision.ts'
 import type { StoreContext } from './store-context.ts'
 import { put as proposePut } from './write/write.ts'
 
-/** Proposes a put at once, unless it is traced, is a step of a plugin's operation, or may have to wait for its turn. */
+/** Proposes a put at once, unless it is traced, is a step of a plugin's operation, or may have to wait for earlier calls. */
 export function fastPut(
   store: StoreContext,
   key: Key,
@@ -39,7 +39,7 @@ export function fastPut(
 ): Promise<PutResult> {
   const { backend } = store
   const span = store.startSpan('put')
-  const mayWait = store.order?.mustWait === true || backend.admission.values.hasWriteHooks
+  const mayWait = store.order?.isIdle === false || backend.admission.values.hasWriteHooks
   if (span !== undefined || store.scope !== undefined || mayWait)
     return runCall(store, { operation: put, first: key, second: value, options, span }) as Promise<PutResult>
 

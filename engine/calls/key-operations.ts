@@ -26,7 +26,7 @@ import { checkKey } from '../../core/codec/index.ts'
 import { checkBy, checkTxn } from './txn/conditions.ts'
 import { type OpResult, encodeBatch } from '../../core/machine/index.ts'
 import { type Backend, type StoreOperation, storeOperation } from './operation.ts'
-import { keysOfTxn } from './order/txn-keys.ts'
+import { deletedKeysOfTxn, keysOfTxn } from './order/touches.ts'
 import { entryOf, readAccess, readMany, readOne, valueOf } from './read.ts'
 import { commitJudged, recall, writeIf } from './txn/conditional.ts'
 import { wantsEntries } from './entry-reads.ts'
@@ -165,6 +165,7 @@ export const txn = storeOperation<TxnRequest>({
   effect: 'write',
   result: 'txn',
   usedKeys: keysOfTxn,
+  deletedKeys: deletedKeysOfTxn,
   hasWrites: isWritingTxn,
   check: (_, request) => void checkTxn(request, Infinity),
   run: (backend, call, request) => commitTxn(backend, 'txn', request, call),
@@ -180,6 +181,7 @@ export const keyOperations: readonly StoreOperation[] = [
   storeOperation<Key>({
     name: 'delete',
     keys: keyIn,
+    deletedKeys: (key) => (typeof key === 'string' ? [key] : []),
     params: { key },
     options: OPTIONS.write,
     effect: 'write',

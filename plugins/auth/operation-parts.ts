@@ -41,6 +41,19 @@ export function tokenTarget(fields: Readonly<Record<string, unknown>>): string {
 /** What the operations that change tokens or roles have in common. */
 export const adminChange = { access: admin, effect: 'write', isAdminChange: true } as const
 
+/** Concord treats every call as a read of its token's text in the space 'tokens'. */
+export const ALL_TOKENS = { space: 'tokens', prefix: '' } as const
+
+/**
+ * A change that can take permissions away overlaps every call with a token, and every other change. Consecutive ones
+ * run side by side, so that they can share a transaction (changes.ts).
+ */
+export const removal = {
+  ...adminChange,
+  touches: () => [ALL_TOKENS, { space: 'roles', prefix: '' }],
+  order: 'grouped',
+} as const
+
 /** On the command line each grant is a word, `read:app/`; no words mean an empty list. */
 export const grantArguments = (example: string): CommandArgument => ({
   name: 'grants',

@@ -14,7 +14,7 @@ export class DirectWrites implements Observer {
   readonly #keys: (Key | Touched)[] = []
   /** The number of valid `#keys`. */
   #count = 0
-  /** Resolves `ended`. Invariant: no write begins once it is set. */
+  /** See `whenEnded`. Invariant: no write begins once it is set. */
   #onIdle: (() => void) | undefined
 
   get isIdle(): boolean {
@@ -44,8 +44,8 @@ export class DirectWrites implements Observer {
     this.done()
   }
 
-  /** Resolves when the pending writes have ended. Call it at most once, and only while a write is pending. */
-  ended(): Promise<void> {
-    return new Promise((resolve) => (this.#onIdle = resolve))
+  /** Calls `onEnded` when the pending writes have ended. Call it at most once, and only while a write is pending. */
+  whenEnded(onEnded: () => void): void {
+    this.#onIdle = onEnded
   }
 }

@@ -17,10 +17,6 @@ export interface MethodCall {
   readonly second: unknown
 }
 
-/** Whether the call is a transaction function, or a write with a condition on the value. */
-export const isOptimistic = ({ call: { options }, first }: MethodCall): boolean =>
-  typeof first === 'function' || options['condition'] !== undefined || options['expected'] !== undefined
-
 /** Runs a call that has not waited. It may throw synchronously, and general-path.ts then adds the key to the error. */
 export const run = ({ backend, operation, call, first, second }: MethodCall): Promise<unknown> =>
   Promise.resolve(operation.run(backend, call, first, second))
@@ -34,7 +30,7 @@ export function runLate(method: MethodCall): Promise<unknown> {
   }
 }
 
-/** The same optimistic call, with the waits before its reads and its commit. */
+/** The same call, with the waits before its reads and its commit. */
 export function withOrder(method: MethodCall, order: OptimisticOrder): MethodCall {
   return { ...method, call: { ...method.call, order } }
 }
@@ -53,12 +49,10 @@ function copyExpected(call: Call): Call {
 }
 
 /**
- * Returns the keys that a call touches, or undefined if it may touch any key. `first` is not validated yet, and touches
- * nothing if it is invalid.
+ * Returns the keys that a call touches, as far as its arguments show them. These are not validated yet, and touch
+ * nothing if they are invalid.
  */
-export function touchesOf(operation: StoreOperation, first: unknown): readonly UsedKey[] | undefined {
-  if (operation.usedKeys !== undefined) return operation.usedKeys(first)
-  if (operation.keys === undefined) return undefined
-  const keys = operation.keys(first) ?? []
+export function touchesOf({ operation, first }: Pick<MethodCall, 'operation' | 'first'>): readonly UsedKey[] {
+  const keys = (operation.usedKeys ?? operation.keys)?.(first) ?? []
   return typeof keys === 'string' ? [keys] : keys
 }

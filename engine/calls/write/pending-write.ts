@@ -1,34 +1,46 @@
 /**
- * Connects a `RequestedWrite` to the queue of postponed writes (postponed-writes.ts), which knows of a write only who
- * makes it and which keys it touches.
+ * Connects a `RequestedWrite` to the postponed writes (postponed-writes.ts), which know of a write only who makes it
+ * and which keys it touches.
  */
 import { channelOfWrites } from '../../helpers/message-keys.ts'
 import type { Call } from '../call-options.ts'
 import type { Backend } from '../operation.ts'
-import { touchesOfCall, touchesOfCommand } from '../order/touches.ts'
+import type { Touches } from '../order/overlaps.ts'
+import { releasesRecord, touchesOfCall, withUniquePrefixes } from '../order/touches.ts'
 import type { BareCommand, PendingCommand } from './bare-command.ts'
-import type { PendingWrite } from './lane.ts'
 import { asPromise } from './maybe-promise.ts'
-import { HELD_CALL_BYTES } from './postponed-writes.ts'
+import { HELD_CALL_BYTES, type PendingWrite } from './postponed-writes.ts'
 import type { RequestedWrite } from './requested-write.ts'
 
-/**
- * For the order of postponed writes, every message of `db.publish` counts as writing this one range. So a message waits
- * for the earlier messages of its caller, however long a hook function takes.
- */
+/** Every message of `db.publish` counts as writing this one range, so that messages keep their order. */
 const MESSAGES = [{ space: 'messages', prefix: '' }] as const
 
-/** Describes a write for `PostponedWrites`, which decides from that which earlier writes it must follow. */
-export function pendingOf<R>(call: Call, { writes, reads }: RequestedWrite<R>): PendingWrite {
+/** Describes a write for `PostponedWrites`. */
+export function pendingOf<R>(
+  backend: Backend,
+  call: Call,
+  { writes, reads }: RequestedWrite<R>,
+): PendingWrite {
   const isMessage = reads.length === 0 && channelOfWrites(writes) !== undefined
-  const touches = () => touchesOfCall(isMessage ? MESSAGES : touchesOfCommand(writes, reads), call)
-  return { call, isMessage, touches }
+  const holds = (): Touches => {
+    if (isMessage) return touchesOfCall(MESSAGES, call)
+    const readKeys = reads.map(({ key }) => ({ key: key!, isRead: true }))
+    return touchesOfCall([...writes.map(({ key }) => key), ...readKeys], call)
+  }
+  const follows = (): Touches => {
+    // Hook functions write through a plugin's store. Such a write must not wait for the write that waits for the hook.
+    if (backend.lane === undefined && backend.admission.values.hasWriteHooks) return holds()
+    if (isMessage || writes.some(({ op, key }) => op === 'delete' && releasesRecord(backend, key)))
+      return undefined
+    return withUniquePrefixes(holds(), backend.log.machine)
+  }
+  return { call, holds, follows }
 }
 
 /** Whether the write must follow a postponed write of its caller. */
 export function mustWait<R>(backend: Backend, call: Call, requested: RequestedWrite<R>): boolean {
   const { postponedWrites } = backend.writeState
-  return !postponedWrites.isIdle && !postponedWrites.isTurnOf(backend, pendingOf(call, requested))
+  return !postponedWrites.isIdle && postponedWrites.mustWait(backend, pendingOf(backend, call, requested))
 }
 
 /** Postpones a write until its command is ready. Later writes of its caller that touch its keys wait for it. */
@@ -39,14 +51,9 @@ export function postponeUntilEncoded<R>(
   { bytes, ready }: PendingCommand,
   propose: (bare: BareCommand) => Promise<R>,
 ): Promise<R> {
-  const pending = pendingOf(call, requested)
+  const { postponedWrites } = backend.writeState
+  const pending = pendingOf(backend, call, requested)
   return asPromise(() =>
-    backend.writeState.postponedWrites.inOrder(
-      backend,
-      pending,
-      HELD_CALL_BYTES + bytes,
-      () => ready,
-      propose,
-    ),
+    postponedWrites.inOrder(backend, pending, HELD_CALL_BYTES + bytes, () => ready, propose),
   )
 }

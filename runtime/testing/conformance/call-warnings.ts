@@ -3,7 +3,7 @@ import type { Store } from '../../../engine/api/store.ts'
 import type { Value } from '../../../core/api/types.ts'
 import { withDeadline } from '../../../core/base/time.ts'
 import { messageOf } from '../../../core/errors.ts'
-import { takesTurn } from '../../../engine/plugin-host/operations/operation-order.ts'
+import { isOrdered } from '../../../engine/plugin-host/operations/operation-order.ts'
 import { CONTROL } from '../../../engine/calls/internal.ts'
 import { resolveConfig } from '../../config/index.ts'
 import { openResolved } from '../../lifecycle/open.ts'
@@ -147,7 +147,7 @@ function samplesOf(
     if (!('operation' in step)) continue
     const operation = definition.operations![step.operation]!
     const kind = operation.effect === 'read' && operation.timeoutMs !== undefined ? 'live' : 'operation'
-    add({ name: step.operation, kind, isOrdered: takesTurn(operation) }, (db) => callOperation(db, step))
+    add({ name: step.operation, kind, isOrdered: isOrdered(operation) }, (db) => callOperation(db, step))
   }
   for (const { method, given, isLive, mayWait } of methods)
     add({ name: method, kind: isLive || mayWait ? 'live' : 'method', isOrdered: true }, (db) =>

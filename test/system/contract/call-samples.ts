@@ -1,7 +1,7 @@
 /** One call of each operation and method of the built-in plugins. What kind of call it is follows from its declaration. */
 import assert from 'node:assert/strict'
 import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
-import { takesTurn } from '../../../engine/plugin-host/operations/operation-order.ts'
+import { isOrdered } from '../../../engine/plugin-host/operations/operation-order.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { callByName } from '../../../runtime/testing/conformance/beside/samples.ts'
@@ -259,7 +259,7 @@ export async function builtinSamples(): Promise<CallSample[]> {
     ...Object.entries(operations).map(([name, operation]) => {
       const { stream = false, effect, timeoutMs } = operation
       const kind = stream || (effect === 'read' && timeoutMs !== undefined) ? 'live' : 'operation'
-      return sampleOf({ name, kind, isOrdered: !stream && takesTurn(operation) }, stream)
+      return sampleOf({ name, kind, isOrdered: !stream && isOrdered(operation) }, stream)
     }),
     ...Object.keys(methods)
       .flatMap((method) => sampleNamesOf(plugin, method))
