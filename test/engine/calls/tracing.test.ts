@@ -45,6 +45,7 @@ const twice = operation({
   input: { key: { type: 'string', description: 'Whose.' } },
   access: [],
   effect: 'write',
+  touches: ({ key }) => [{ key }],
   run: async (call, { key }: { key: string }) => {
     await call.store.put(key, 1)
     return call.store.put(key, 2)

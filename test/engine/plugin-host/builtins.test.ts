@@ -84,7 +84,13 @@ describe('an operation of a plugin that is off', () => {
       version: '1.0.0',
       apiVersion: 1,
       operations: {
-        'shop.sell': operation({ summary: 'sell', access: 'public', effect: 'write', run: () => 1 }),
+        'shop.sell': operation({
+          summary: 'sell',
+          access: 'public',
+          effect: 'write',
+          touches: () => [],
+          run: () => 1,
+        }),
       },
       setup() {},
     })

@@ -52,6 +52,7 @@ describe('a definition', () => {
     input: { price: { type: 'number' } },
     access: 'public',
     effect: 'write',
+    touches: () => [],
     run: () => 1,
   }
   const bad: readonly (readonly [what: string, change: Record<string, unknown>, message: RegExp])[] = [

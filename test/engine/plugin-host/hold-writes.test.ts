@@ -9,6 +9,7 @@ const drop = operation({
   input: {},
   access: 'store',
   effect: 'write',
+  touches: () => [{ key: 'key' }],
   order: 'pipelined',
   run: (call) => call.holdWrites(['key'], (store) => store.delete('key')),
 })

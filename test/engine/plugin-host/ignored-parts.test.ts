@@ -15,8 +15,8 @@ test('a part of a definition that would have no effect is refused by its name', 
   const options = { env: { type: 'string', summary: 'env' } }
   const commands = [{ name: 'sample dump', summary: 'dump', options, run() {} }]
   const definitions: [() => unknown, RegExp][] = [
-    [() => withOperation({ effect: 'write', order: 'exclusive', timeoutMs: 5000 }), /hello\.order/],
-    [() => withOperation({ effect: 'read', order: 'exclusive' }), /hello\.order/],
+    [() => withOperation({ effect: 'write', order: 'pipelined', timeoutMs: 5000 }), /hello\.order/],
+    [() => withOperation({ effect: 'read', order: 'pipelined' }), /hello\.order/],
     [() => withOperation({ input: { tags } }), /tags\.items\.maxLength/],
     [() => pluginOf({}, 'sample', { records }), /records\[0\]\.ttl/],
     [() => pluginOf({}, 'sample', { commands }), /commands\[0\]\.options.*--env/],

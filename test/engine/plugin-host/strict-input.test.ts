@@ -18,6 +18,7 @@ const chooser = definePlugin({
       input: { by: { type: 'value', optional: true }, name: { type: 'string', optional: true } },
       access: 'public',
       effect: 'write',
+      touches: () => [],
       strict: true,
       run: (_, input) => input,
     }),

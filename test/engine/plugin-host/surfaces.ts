@@ -6,6 +6,7 @@ import { type Concord, type Config, connect } from '../../../runtime/index.ts'
 import { type AnyDefinition, checkDefinition } from '../../../engine/plugin-host/definition.ts'
 import { operation } from '../../../engine/plugin.ts'
 import type { Operation } from '../../../engine/plugin-host/operations/operation.ts'
+import { isOrdered } from '../../../engine/plugin-host/operations/operation-order.ts'
 import { commands, type Run } from '../../support/cli/command.ts'
 import { type Api, apiOf } from '../../support/http-api.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
@@ -79,9 +80,17 @@ export function pluginOf(operations: Readonly<Record<string, object>>, name = 's
   }) as unknown as AnyDefinition
 }
 
-/** An operation that reads and is public, unless the test says otherwise. */
-export const declared = (more: object): Operation =>
-  operation({ summary: 'for a test', access: 'public', effect: 'read', run: () => null, ...more } as never)
+/** An operation that reads and is public, unless the test says otherwise. One that writes touches all keys by default. */
+export function declared(more: object): Operation {
+  const fields = {
+    summary: 'for a test',
+    access: 'public',
+    effect: 'read',
+    run: () => null,
+    ...more,
+  } as const
+  return operation({ ...(isOrdered(fields) && { touches: 'all' }), ...fields } as never)
+}
 
 /** A node in memory with a plugin of these operations. */
 export async function nodeWith(

@@ -45,6 +45,7 @@ test("the calls of a user's plugin named cache have entries", async (t) => {
     input: { name: { type: 'string' }, key: { type: 'string' } },
     access: [],
     effect: 'write',
+    touches: () => [],
     run: () => ({ deleted: true }),
   })
   const own = definePlugin({

@@ -15,6 +15,7 @@ const greeter = definePlugin({
       input: { person: { type: 'string', description: 'who is greeted' } },
       access: [],
       effect: 'write',
+      touches: () => [],
       target: ['person'],
       run: async () => undefined,
     }),

@@ -126,6 +126,7 @@ test('a caller or a target that is not a string is logged as text, and the log s
         summary: 'cancel an order',
         access: [],
         effect: 'write',
+        touches: () => [],
         target: () => 5 as never,
         run: () => undefined,
       }),

@@ -18,6 +18,7 @@ function probe(effects: string[], hold?: Promise<void>): NonNullable<Config['use
       summary: 'Writes.',
       access,
       effect: 'write',
+      touches: () => [{ space: 'probe', key: 'k' }],
       run: ({ space }: Call) => space.put('k', 1),
     },
     'probe.read': {
@@ -30,6 +31,7 @@ function probe(effects: string[], hold?: Promise<void>): NonNullable<Config['use
       summary: 'Writes.',
       access: 'store',
       effect: 'write',
+      touches: () => [{ space: 'probe', key: 'k' }],
       run: async ({ space }: Call) => {
         await hold
         await space.put('k', 1)

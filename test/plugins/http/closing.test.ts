@@ -27,6 +27,7 @@ test('a closing node finishes short operations, and ends waits', async (t) => {
         summary: 'write twice',
         access: 'store',
         effect: 'write',
+        touches: () => [{ key: 'count' }],
         async run({ store }) {
           await store.increment('count')
           begun++

@@ -29,7 +29,13 @@ const shop = definePlugin({
   version: '1.0.0',
   apiVersion: 1,
   operations: {
-    'shop.order': operation({ summary: 'order', access: 'store', effect: 'write', run: () => 'ordered' }),
+    'shop.order': operation({
+      summary: 'order',
+      access: 'store',
+      effect: 'write',
+      touches: () => [],
+      run: () => 'ordered',
+    }),
   },
   setup({ routes }) {
     const common = {

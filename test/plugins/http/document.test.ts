@@ -116,7 +116,7 @@ describe('a plugin that offers routes', () => {
   })
 
   test('by operations without a declared result responds as documented', async (t) => {
-    const declared = { summary: 'for a test', access: 'public', effect: 'write' } as const
+    const declared = { summary: 'for a test', access: 'public', effect: 'write', touches: () => [] } as const
     const till = definePlugin({
       name: 'till',
       version: '1.0.0',

@@ -38,6 +38,7 @@ async function served(t: TestContext) {
         summary: 'write',
         access: 'store',
         effect: 'write',
+        touches: () => [],
         run: ({ store }) => store.tokens.list(),
       }),
       'shop.file': operation({

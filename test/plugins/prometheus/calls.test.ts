@@ -117,6 +117,7 @@ test('an operation of a plugin counts as one call, also if the plugin is off', a
         summary: 'x',
         access: 'public',
         effect: 'write',
+        touches: () => [{ key: 'greeted' }],
         run: ({ store }) => store.put('greeted', 1),
       }),
     },

@@ -15,7 +15,7 @@ export default {
   operations: (operation) => ({
     'tasks.url': operation({ summary: 'The URL', access: 'store', effect: 'read', run: ({ service }) => service.url() }),
     'tasks.finish': operation({
-      summary: 'Finish a task', access: 'store', effect: 'write', input: { code: { type: 'string' } },
+      summary: 'Finish a task', access: 'store', effect: 'write', touches: () => [], input: { code: { type: 'string' } },
       run(_, { code }) { throw new ConcordError(code, 'another worker has it', { details: { reason: 'tasks.lost' } }) },
     }),
   }),

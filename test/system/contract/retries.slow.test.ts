@@ -125,6 +125,7 @@ const orders = definePlugin({
       input: { key: { type: 'string' } },
       access: 'store',
       effect: 'write',
+      touches: ({ key }) => [{ key }],
       requestId: true,
       async run(call, { key }) {
         const first = await call.firstResult()
@@ -138,6 +139,7 @@ const orders = definePlugin({
       input: { key: { type: 'string' } },
       access: 'store',
       effect: 'write',
+      touches: ({ key }) => [{ space: 'orders', key }],
       requestId: true,
       run: ({ space, requestId }, { key }) => space.put(key, large().text, { requestId }),
     }),

@@ -24,6 +24,7 @@ export const WRONG: unknown = [[true]]
 export const probeOperation = operation({
   summary: 'returns its input',
   effect: 'write',
+  touches: () => [],
   access: [],
   input: {
     name: { type: 'string' },

@@ -18,7 +18,8 @@ const after =
     return work(call)
   }
 const propose = after((call) => call.propose('count'))
-const common = { summary: 'test', effect: 'write', access: admin } as const
+const reading = { summary: 'test', effect: 'read', access: admin } as const
+const common = { ...reading, effect: 'write', touches: () => [{ space: 'tally', prefix: '' }] } as const
 
 const tally = definePlugin({
   name: 'tally',
@@ -43,15 +44,14 @@ const tally = definePlugin({
       run: after(({ space }) => space.txn({ success: [{ op: 'put', key: 'note', value: 1 }] })),
     }),
     tallyScan: operation({
-      ...common,
+      ...reading,
       access: 'store',
-      effect: 'read',
       run: async (call) => {
         await call.scan({}, () => undefined).opened()
         return after(() => 'secret')(call)
       },
     }),
-    tallyRead: operation({ ...common, effect: 'read', run: after(() => 'secret') }),
+    tallyRead: operation({ ...reading, run: after(() => 'secret') }),
   },
   setup: (ctx) => ({ own: () => ctx.slice.propose('count'), keys: () => [...ctx.space.local.scan()] }),
 })

@@ -18,7 +18,12 @@ const notes = definePlugin({
   operations: {
     note: operation({ ...READ, run: ({ space }) => space.get('note') }),
     localNote: operation({ ...READ, run: ({ space }) => space.local.get('note') }),
-    noteOfWriter: operation({ ...READ, effect: 'write', run: ({ space }) => space.get('note') }),
+    noteOfWriter: operation({
+      ...READ,
+      effect: 'write',
+      touches: () => [{ space: 'notes', key: 'note', isRead: true }],
+      run: ({ space }) => space.get('note'),
+    }),
     noteStream: operation({ ...READ, stream: true, run: ({ space }) => space.scan() }),
     decoded: operation({
       ...READ,

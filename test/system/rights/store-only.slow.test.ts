@@ -30,10 +30,17 @@ async function start(t: TestContext) {
         ...READ,
         isStoreOnly: true,
         effect: 'write',
+        touches: 'all',
         run: ({ store }) => store.limits.count({ key: 'n', by: 1, ttl: 600 }),
       }),
       sendMail: operation({ ...READ, run: () => mails.push('sent') }),
-      note: operation({ ...READ, access: 'store', effect: 'write', run: ({ space }) => space.put('n', 1) }),
+      note: operation({
+        ...READ,
+        access: 'store',
+        effect: 'write',
+        touches: () => [{ space: 'probe', key: 'n' }],
+        run: ({ space }) => space.put('n', 1),
+      }),
     },
     setup() {},
   })

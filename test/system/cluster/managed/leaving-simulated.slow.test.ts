@@ -221,7 +221,9 @@ suite('cluster.leave', () => {
         name: 'drain',
         version: '1.0.0',
         apiVersion: 1,
-        operations: { drain: { summary: 'leaves', access: 'store', effect: 'write', run } },
+        operations: {
+          drain: { summary: 'leaves', access: 'store', effect: 'write', touches: () => [], run },
+        },
         setup() {},
       })
       const config = { use: [drain], plugins: { autopilot: { ephemeral: true }, auth, drain: true } }
