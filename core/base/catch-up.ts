@@ -7,7 +7,8 @@
  * nothing changes.
  *
  * Use this only for work of which a node runs one at a time. Many tasks that each count the others' time as a wait
- * would lengthen each other's turns. Such tasks use `pauseJob` (pause-job.ts), which grants the time to all together.
+ * would make each other run longer and longer. Such tasks use `pauseJob` (pause-job.ts), which grants the time to all
+ * together.
  */
 import type { Clock } from './time.ts'
 

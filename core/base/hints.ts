@@ -168,7 +168,7 @@ export function inShell(word: string): string {
  * Joins commands that the user should run one after the other. On Windows they are joined with words, because no
  * separator works in all of its shells.
  */
-export const inTurn = (...commands: readonly string[]): string =>
+export const inSequence = (...commands: readonly string[]): string =>
   commands.join(process.platform === 'win32' ? ', then: ' : ' && ')
 
 /**

@@ -240,13 +240,15 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * A function takes no `requestId`, because Concord cannot store its result. To retry it safely, let it put a key that
    * marks the work as done, and return early if it finds that key.
    *
-   * Transactions normally run concurrently. To avoid repeated conflicts, those that compete for a key take turns. If
-   * transaction A is changing a key that B has read, B waits in a queue until A has finished, and then runs again.
+   * Transactions normally run concurrently. To avoid repeated conflicts, those that compete for a key run one after the
+   * other. If transaction A is changing a key that B has read, B waits in a queue until A has finished, and then runs
+   * again.
    *
    * - If A's function awaits other work, such as a `fetch`, it holds up B for at most 250 ms. Then B goes ahead, and A
    *   may have to run again.
-   * - Each node has its own queue for its callers, including its clients. Callers on different nodes do not take turns.
-   *   So if callers on three nodes keep changing one key, a function can run 30 to 60 times before it succeeds.
+   * - Each node has its own queue for its callers, including its clients. Callers on different nodes do not wait for
+   *   each other. So if callers on three nodes keep changing one key, a function can run 30 to 60 times before it
+   *   succeeds.
    * - `putIf` and `deleteIf` also wait in this queue if you pass `expected` or `condition`.
    *
    * @throws `CONFLICT` - Other calls kept changing the key in `details.key` until the call ran out of time. Nothing was

@@ -8,8 +8,8 @@
  * exceed the budget, and no answer is too large for it. The "reader" is whoever consumes a holder's result. A holder is
  * "parked" while it waits for its reader.
  *
- * While the budget is used up, calls wait. The clients take turns, and the calls of each client keep their order. Four
- * rules keep the waiting calls from being stuck:
+ * While the budget is used up, calls wait. The clients are served in rotation, and the calls of each client keep their
+ * order. Four rules keep the waiting calls from being stuck:
  *
  * 1. No holder counts for more than half of the budget, however much it holds.
  * 2. Streams and single answers wait in separate queues, and each kind counts for at most a third of the budget against
@@ -52,7 +52,7 @@ const STALLED_TICKS = 120
 
 /** What the budget knows of a call or a connection. */
 export interface Holder {
-  /** Identifies the client. Its holders of the same kind wait in one queue, and so share that client's turns. */
+  /** Identifies the client. Its holders of the same kind wait in one queue, and so have one place in the rotation. */
   readonly client: unknown
   /**
    * Whether the holder is a stream, which keeps memory from one page to the next. Must not change while the holder is
@@ -84,7 +84,7 @@ class Share {
   /** Invariant: this is the sum of `countedBytes` over `holders`, and each of those holders counts for more than 0. */
   heldBytes = 0
   readonly holders = new Set<Holder>()
-  /** The waiting calls of each client. The client whose turn is next comes first. Invariant: no set is empty. */
+  /** The waiting calls of each client. The client to be served next comes first. Invariant: no set is empty. */
   readonly queues = new Map<unknown, Set<Waiter>>()
   /** The holder that continues beyond the budget, and the tick at which it last asked for room. */
   lead: { readonly holder: Holder; tick: number } | undefined
@@ -241,8 +241,8 @@ export class ReadBudget {
   }
 
   /**
-   * Wakes as many waiting calls as there is room for, up to `PASS_BYTES`, one from each client in turn. Without room,
-   * it tries to choose a lead.
+   * Wakes as many waiting calls as there is room for, up to `PASS_BYTES`, one from each client in rotation. Without
+   * room, it tries to choose a lead.
    */
   #wake(share: Share): void {
     const { queues } = share

@@ -81,7 +81,7 @@ export class ReadMemory implements ResponseMemory, Holder {
   /** The deadline of a `wait` that is given none. */
   deadline = NO_DEADLINE
 
-  /** @param client identifies the client. The clients take turns when they wait for room. */
+  /** @param client identifies the client. Clients that wait for room are served in rotation. */
   constructor(budget: ReadBudget, client: unknown, isEncoded: boolean) {
     this.#budget = budget
     this.client = client

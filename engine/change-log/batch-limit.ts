@@ -1,15 +1,15 @@
 /**
  * Keeps the readers of the change log from blocking the node. A reader that always finds another batch (the changes of
  * one revision) would never yield to the event loop. So all readers together may take only a limited number of batches
- * in one turn of the event loop.
+ * in one pass of the event loop.
  *
- * In a busy application the turns are long, and more batches than that may be due in each. So readers earn time for
+ * In a busy application the passes are long, and more batches than that may be due in each. So readers earn time for
  * further batches by waiting, as long jobs do (core/base/pause-job.ts).
  */
 import { earnTime, hasEarnedTime } from '../../core/base/pause-job.ts'
 import type { Clock } from '../ports.ts'
 
-/** How many batches readers may take in one turn of the event loop. Fast readers need a few milliseconds for them. */
+/** How many batches readers may take in one pass of the event loop. Fast readers need a few milliseconds for them. */
 const BATCHES = 4096
 /** While readers use earned time, the time is checked after this many batches. */
 const BATCHES_PER_CHECK = 256
@@ -17,7 +17,7 @@ const BATCHES_PER_CHECK = 256
 export class BatchLimit {
   readonly #clock: Clock
   #left = BATCHES
-  #turn: Promise<void> | undefined
+  #endOfPass: Promise<void> | undefined
   /** When `#left` last fell to 0. */
   #usedUpAtMs = 0
 
@@ -25,12 +25,12 @@ export class BatchLimit {
     this.#clock = clock
   }
 
-  /** Counts one batch, and returns whether it may be handed out in this turn of the event loop. */
+  /** Counts one batch, and returns whether it may be handed out in this pass of the event loop. */
   take(): boolean {
-    this.#turn ??= new Promise((resolve) => {
+    this.#endOfPass ??= new Promise((resolve) => {
       this.#left = BATCHES
       this.#clock.soon(() => {
-        this.#turn = undefined
+        this.#endOfPass = undefined
         if (this.#left === 0) earnTime(this.#clock, this.#usedUpAtMs)
         resolve()
       })
@@ -43,13 +43,13 @@ export class BatchLimit {
     return true
   }
 
-  /** Whether readers may still take a batch in this turn of the event loop. */
+  /** Whether readers may still take a batch in this pass of the event loop. */
   get isFree(): boolean {
-    return this.#turn === undefined || this.#left > 0
+    return this.#endOfPass === undefined || this.#left > 0
   }
 
-  /** Resolves when other work on the event loop has had its turn. */
+  /** Resolves when other work on the event loop has had a chance to run. */
   next(): Promise<void> {
-    return this.#turn ?? Promise.resolve()
+    return this.#endOfPass ?? Promise.resolve()
   }
 }

@@ -166,7 +166,7 @@ export class ChangeReader implements ChangeReading, PrefixReader {
       if (this.#state === 'unused') this.#open()
       if (this.#state === 'aborted') throw new AbortError(this.#signal?.reason, 'not-applied')
       if (this.#failure !== undefined) throw this.#failure.error
-      // All readers together get only so many batches in a turn of the event loop, so as not to block the node.
+      // All readers together get only so many batches in a pass of the event loop, so as not to block the node.
       if (!this.#lookup.batchLimit.take()) return undefined
       const offeredBatch = this.#offeredBatch
       if (offeredBatch === undefined || offeredBatch.revision <= this.#cursor.position)

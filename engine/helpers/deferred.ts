@@ -1,5 +1,5 @@
 /**
- * Functions that defer work within a turn of the event loop, saved when this module is loaded: fake timers in an
+ * Functions that defer work within a pass of the event loop, saved when this module is loaded: fake timers in an
  * application's tests (vitest, jest, sinon) replace the global functions, and run deferred work only when the test
  * advances its clock.
  *

@@ -13,7 +13,8 @@ export class OneAtATime {
   /**
    * Settles like `job`. Jobs wait without a limit of their own, so the signal should be that of a call with a deadline.
    *
-   * @throws the reason of `signal`, if it has aborted when the turn comes. The job is then not started.
+   * @throws the reason of `signal`, if it has aborted by the time the earlier jobs have ended. The job is then not
+   *   started.
    */
   async run<R>(key: string, signal: AbortSignal | undefined, job: () => Promise<R>): Promise<R> {
     const before = this.#last.get(key)
@@ -30,8 +31,8 @@ export class OneAtATime {
   }
 
   /**
-   * For a read: all calls that wait for the turn share one run of `job`, which therefore begins after each of them. Each gets a
-   * structured clone of the result.
+   * For a read: all calls that are waiting share one run of `job`, which therefore begins after each of them. Each gets
+   * a structured clone of the result.
    */
   async share<R>(key: string, job: () => Promise<R>): Promise<R> {
     const start = (): Promise<R> => {

@@ -83,7 +83,7 @@ export class StreamLoop {
 
   /**
    * Starts the loop in the background, where it runs until `stop`. A loop that an earlier call has started is aborted
-   * first. The start is deferred, so several calls in one turn of the event loop open only one new stream. Nothing
+   * first. The start is deferred, so several calls in one pass of the event loop open only one new stream. Nothing
    * awaits the loop, so `onError` must not throw.
    */
   restartSoon(): void {

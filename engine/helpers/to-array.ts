@@ -62,7 +62,7 @@ function addBytes(countedBytes: number, value: unknown, depth: number): number {
     }
   } else {
     const names = Object.keys(value)
-    // Count all names first. Otherwise each turn of a cycle would hold another list of names that has not been counted.
+    // Count all names first. Otherwise each lap around a cycle would hold another list of uncounted names.
     for (const name of names) bytes += name.length
     for (let at = 0; at < names.length && bytes <= MAX_ESTIMATE_BYTES; at++)
       bytes = addBytes(bytes, (value as Record<string, unknown>)[names[at]!], depth + 1)

@@ -22,7 +22,7 @@ export class BatchedListener<P> {
 
   readonly listen: TimedListener<P> = (payloads, atMs) => {
     if (payloads.length === 0) return atMs
-    // Twice, because the node sends the next writes to the disk in the turn of the event loop that follows.
+    // Twice, because the node sends the next writes to the disk in the following pass of the event loop.
     if (this.#waiting.length === 0) this.#clock.soon(() => this.#clock.soon(this.catchUp))
     this.#waiting.push(payloads)
     this.#count += payloads.length

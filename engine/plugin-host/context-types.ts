@@ -473,8 +473,7 @@ export interface EndpointPort {
    * Counts one response against the node's memory budget for reads. Use it in a server that speaks another
    * protocol, such as HTTP. Close the returned object when the response ends.
    *
-   * @param client identifies the client. While the budget is used up, different clients take turns to get
-   *   room.
+   * @param client identifies the client. While the budget is used up, waiting clients get room in rotation.
    */
   memoryFor(client: string): ResponseMemory
 }

@@ -214,7 +214,7 @@ interface Removal {
  *
  * @param names the newest first.
  * @param failed the names that earlier calls could not delete. This call updates the set. These names are tried last,
- *   so that they do not hold up the others. A name that fails again moves to the end, so that each gets its turn.
+ *   so that they do not hold up the others. A name that fails again moves to the end, so that each gets tried.
  */
 export async function removeOld(
   place: BackupPlace,

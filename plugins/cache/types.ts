@@ -43,7 +43,7 @@ export interface CacheDefaults {
   readonly onTooLarge?: ((key: string) => unknown) | undefined
   /**
    * Decides what happens when you call `set` for more values at once than the store can take. By default (false), the
-   * excess values are not cached. If true, those calls wait in a queue for their turn.
+   * excess values are not cached. If true, those calls wait in a queue.
    *
    * The queue of one store holds up to 256 MiB, or an eighth of the heap limit if that is less. Later writes to the
    * same cache wait behind the queued calls. The timeout of a call starts only when it leaves the queue.

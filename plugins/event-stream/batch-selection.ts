@@ -52,7 +52,8 @@ export class BatchSelection {
     if (this.#budget.isWaitingForRoom) return 'paused'
     for (; this.#nextIndex < changes.length; this.#nextIndex++) {
       // The first change of a batch needs no check of the time, because the change log already limits the number of
-      // batches in a turn. That is not enough for a regular expression, which may be slow even for one key.
+      // batches in a pass of the event loop. That is not enough for a regular expression, which may be slow even for
+      // one key.
       const needsTime = this.#nextIndex > 0 || selected.hasRegex
       if (needsTime && !this.#budget.requestTime()) return 'paused'
       const change = changes[this.#nextIndex]!

@@ -18,7 +18,7 @@ import { SharedTimeSlice } from './shared-time-slice.ts'
 
 /**
  * After this many offers, the shared reader checks whether it must yield to the event loop. The change log's own limit
- * on batches per turn of the loop is not enough, because one batch can mean a thousand offers.
+ * on batches per pass of the event loop is not enough, because one batch can mean a thousand offers.
  */
 const OFFERS_PER_CHECK = 256
 
@@ -36,7 +36,7 @@ export class EqualWatches {
   readonly watches = new Set<object>()
   readonly #changes: Context['changes']
   readonly #selected: Selected
-  /** The time that all watches of the node together may use in one turn of the event loop. */
+  /** The time that all watches of the node together may use in one pass of the event loop. */
   readonly #slice: SharedTimeSlice
   readonly #subscribers = new Set<Subscriber>()
   /** The shared reader. It is open while there are subscribers. */

@@ -1,4 +1,4 @@
-/** Bounds the time that the watches of a node take from one turn of the event loop. */
+/** Bounds the time that the watches of a node take from one pass of the event loop. */
 import { earnTime, hasEarnedTime } from '../../core/base/pause-job.ts'
 import type { Clock } from '../../engine/plugin.ts'
 
@@ -7,16 +7,16 @@ const SLICE_MS = 5
 const slicesByClock = new WeakMap<Clock, SharedTimeSlice>()
 
 /**
- * The time that all watches of a node together spend on matching changes in one turn of the event loop. The change log
+ * The time that all watches of a node together spend on matching changes in one pass of the event loop. The change log
  * limits only the number of batches, but a batch may have any number of changes, and a regular expression may take
  * milliseconds for one key.
  *
- * In a busy application, a few milliseconds in each turn are too little to keep up with the writes. So watches earn
+ * In a busy application, a few milliseconds in each pass are too little to keep up with the writes. So watches earn
  * more time by waiting, as long jobs do (core/base/pause-job.ts).
  */
 export class SharedTimeSlice {
   readonly #clock: Clock
-  /** Undefined: no slice has begun in this turn. */
+  /** Undefined: no slice has begun in this pass. */
   #untilMs: number | undefined
   /** When the first watch in `#waiting` began to wait. */
   #waitingSinceMs = 0
@@ -32,7 +32,7 @@ export class SharedTimeSlice {
     return slice
   }
 
-  /** Whether the time of this turn is used up. The first call in a turn begins the slice. */
+  /** Whether the time of this pass is used up. The first call in a pass begins the slice. */
   isOver(): boolean {
     if (this.#untilMs !== undefined)
       return this.#clock.monotonicMs() >= this.#untilMs && !hasEarnedTime(this.#clock)
@@ -40,7 +40,7 @@ export class SharedTimeSlice {
     return false
   }
 
-  /** Calls `fn` once, in the next turn. Returns a function that cancels this. */
+  /** Calls `fn` once, in the next pass. Returns a function that cancels this. */
   whenRenewed(fn: () => void): () => void {
     if (this.#untilMs === undefined) this.#begin()
     if (this.#waiting.size === 0) this.#waitingSinceMs = this.#clock.monotonicMs()

@@ -1,7 +1,7 @@
 /**
  * Keeps a watch from taking too much time or memory for a large batch of changes. The watch has to pause in two cases:
  *
- * - The time is used up. All watches of a node share a few milliseconds in each turn of the event loop.
+ * - The time is used up. All watches of a node share a few milliseconds in each pass of the event loop.
  * - There is no room. The values that all calls hold for their results must fit into the node's memory budget for
  *   reads.
  */
@@ -75,7 +75,7 @@ export class WatchBudget {
     return false
   }
 
-  /** Calls `fn` when the wait for room ends, or else in the next turn. Returns a function that cancels this. */
+  /** Calls `fn` when the wait for room ends, or else in the next pass. Returns a function that cancels this. */
   whenResumable(fn: () => void): () => void {
     if (this.#room.state !== 'waiting') return this.#slice.whenRenewed(fn)
     let isWanted = true

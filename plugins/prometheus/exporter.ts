@@ -35,7 +35,7 @@ const POLL_MS = 10_000
 const SETTLE_MS = 1000
 
 /** How many samples (lines with a value) are written between pauses. That many take a few hundred microseconds. */
-const SAMPLES_PER_TURN = 250
+const SAMPLES_PER_PASS = 250
 
 const NO_WATCHES = { watches: 0, historyLeft: 1, changes: 0, lagRevisions: 0 }
 
@@ -133,14 +133,14 @@ export class Exporter {
   }
 
   /**
-   * Runs a generator that writes onto `page`, and lets other work run after about `SAMPLES_PER_TURN` samples. Writing a
+   * Runs a generator that writes onto `page`, and lets other work run after about `SAMPLES_PER_PASS` samples. Writing a
    * large page at once would block the event loop. If this node is the leader, the other nodes would then hear nothing
    * from it, and could elect a new leader.
    */
   async #writeInSteps(page: Page, writing: Generator<void>): Promise<void> {
     let written = page.samples
     for (const _ of writing) {
-      if (page.samples - written < SAMPLES_PER_TURN) continue
+      if (page.samples - written < SAMPLES_PER_PASS) continue
       written = page.samples
       await new Promise<void>((resolve) => this.#ctx.clock.soon(resolve))
     }

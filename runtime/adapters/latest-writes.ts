@@ -6,7 +6,7 @@ interface Waiting {
   readonly resolve: (result: Promise<undefined>) => void
 }
 
-/** The most writes of one name that wait for their turn. */
+/** The most writes of one name that may wait. */
 const MAX_WAITING = 4096
 
 const isTooLarge = (error: unknown): boolean =>
@@ -15,7 +15,10 @@ const isTooLarge = (error: unknown): boolean =>
 export class LatestWrites {
   readonly #queues = new Map<string, Waiting[][]>()
 
-  /** Settles like `write`, or like the later write that has run in its place. A write that `isSeparate` only waits its turn. */
+  /**
+   * Settles like `write`, or like the later write that has run in its place. A write that `isSeparate` waits too, but
+   * always runs itself.
+   */
   run(name: string, write: Waiting['write'], isSeparate: boolean): Promise<undefined> {
     return new Promise((resolve) => {
       const groups = this.#queues.get(name) ?? []

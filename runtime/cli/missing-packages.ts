@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { dirname, join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { inShell, inTurn } from '../../core/base/hints.ts'
+import { inSequence, inShell } from '../../core/base/hints.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { installedPackage } from '../config/packages/installed.ts'
 import { addCommand, packageManagerOf } from '../config/packages/package-manager.ts'
@@ -56,6 +56,6 @@ export function installBeside(file: string, cwd: string, packages: readonly stri
   const add = addCommand(manager, packages)
   // The `cd` of cmd.exe does not change the drive.
   return process.platform === 'win32'
-    ? inTurn(`pushd ${inShell(project)}`, add)
+    ? inSequence(`pushd ${inShell(project)}`, add)
     : `(cd ${inShell(project)} && ${add})`
 }

@@ -67,7 +67,7 @@ export function nodeListener({
     applied: (entry, revision, changes, replay) =>
       hooks.applied.call(appliedBatch(entry, changes, revision, replay)),
     // Transactions have failed to commit because these keys had changed. Report that to the node's key locks, which
-    // make transactions on the same key take turns.
+    // make transactions on the same key wait for each other.
     conflicts: (keys) => {
       for (const key of keys) node()?.[KEY_LOCKS].failed(key)
     },

@@ -69,9 +69,9 @@ class StderrLog {
   }
 
   /**
-   * Takes the bytes for one write from the queue. Only one write ends in each turn of the event loop, so writes must grow
-   * with the queue to keep up with a busy process. They never take all of a long queue: if the process exits during a
-   * write, the part that did not fit into a pipe is lost.
+   * Takes the bytes for one write from the queue. Only one write ends in each pass of the event loop, so writes must
+   * grow with the queue to keep up with a busy process. They never take all of a long queue: if the process exits
+   * during a write, the part that did not fit into a pipe is lost.
    */
   #takeChunks(): Buffer {
     const first = this.#chunks.shift()!

@@ -40,7 +40,7 @@ export class Simulation {
 
   /**
    * @param settle a function that calls `done` when all promise callbacks have run. By default it waits for the next
-   * turn of the real event loop. Real I/O, such as a plugin that reads a file, can then progress between two events.
+   * pass of the real event loop. Real I/O, such as a plugin that reads a file, can then progress between two events.
    */
   constructor(seed: number, settle: (done: () => void) => void = (done) => systemPorts.clock.soon(done)) {
     this.seed = seed

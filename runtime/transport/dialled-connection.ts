@@ -37,7 +37,7 @@ const SUSPECT_DIALS = 3
 /** `handshakeMs` is enough if up to this many nodes dial a busy peer at once. */
 const FEW_NODES = 4
 /** Each further node may delay a handshake by this time, which stands for one slow pass of the peer's event loop. */
-const TURN_MS = 500
+const SLOW_PASS_MS = 500
 
 /** The code that has created the connection, and is told what happens to it. */
 export interface DialledConnectionOwner {
@@ -158,9 +158,9 @@ export class DialledConnection {
       const message = `expected host:port, found "${this.#goal.address}"`
       return this.#context.clock.soon(() => this.#failed(attempt, { kind: 'failed', message }))
     }
-    // One attempt can open several sockets in turn. If the peer rejects a key and this node has another one to offer,
-    // the error callback below receives `dialAgain`, which opens the next socket. `untraced` keeps the sockets out of
-    // the application's traces.
+    // One attempt can open several sockets, one after the other. If the peer rejects a key and this node has another
+    // one to offer, the error callback below receives `dialAgain`, which opens the next socket. `untraced` keeps the
+    // sockets out of the application's traces.
     const open = (dial: () => Socket): void => {
       attempt.socket?.destroy()
       attempt.socket = untraced(dial)
@@ -178,16 +178,16 @@ export class DialledConnection {
   }
 
   /**
-   * Ends an attempt that has taken `handshakeMs`, or gives it more time if it may be waiting for its turn at the peer.
+   * Ends an attempt that has taken `handshakeMs`, or gives it more time if it may be waiting for the peer to accept it.
    *
    * A Node.js process accepts one connection in each pass of its event loop. If a pass takes 300 ms and 20 nodes dial at
-   * once, the last one has its turn after 6 s. If they all gave up and dialled again, the peer would only ever find
+   * once, the last one is accepted after 6 s. If they all gave up and dialled again, the peer would only ever find
    * closed sockets. The nodes of a cluster all dial each other, so this node can estimate how many are waiting.
    */
   #overdue(attempt: Attempt): void {
     const { clock, settings, dialledNodes } = this.#context
     const isConnected = attempt.socket?.connecting === false
-    const queueMs = isConnected ? Math.max(0, dialledNodes() - FEW_NODES) * TURN_MS : 0
+    const queueMs = isConnected ? Math.max(0, dialledNodes() - FEW_NODES) * SLOW_PASS_MS : 0
     const message = `it has not answered in ${settings.handshakeMs + queueMs} ms`
     const giveUp = (): void => this.#failed(attempt, { kind: 'failed', message })
     if (queueMs === 0) giveUp()

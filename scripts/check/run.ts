@@ -51,7 +51,7 @@ const notRun = (steps: readonly Step[], detail: string): Result[] =>
 
 /** Resolves to one result for each step of the plan. */
 export async function runPlan(root: string, { install, build, codeChecks, tests }: Plan): Promise<Result[]> {
-  async function inTurn(steps: readonly Step[], isLive: boolean): Promise<Result[]> {
+  async function runInSequence(steps: readonly Step[], isLive: boolean): Promise<Result[]> {
     const results: Result[] = []
     for (const step of steps) results.push(await run(root, step, isLive))
     return results
@@ -62,13 +62,13 @@ export async function runPlan(root: string, { install, build, codeChecks, tests 
   if (installed.outcome !== 'passed')
     return [installed, ...notRun([...builds, ...codeChecks, ...tests], 'the packages are missing')]
   // The compiler reads the declarations in dist/, so nothing may run beside the build.
-  const built = await inTurn(builds, true)
+  const built = await runInSequence(builds, true)
   const isBuilt = built.every(({ outcome }) => outcome === 'passed')
   if (codeChecks.length > 0)
     console.log(`== in the background: ${codeChecks.map(({ name }) => name).join(', ')}`)
   const [checked, tested] = await Promise.all([
-    inTurn(codeChecks, false),
-    isBuilt ? inTurn(tests, true) : notRun(tests, 'the build failed'),
+    runInSequence(codeChecks, false),
+    isBuilt ? runInSequence(tests, true) : notRun(tests, 'the build failed'),
   ])
   return [installed, ...built, ...checked, ...tested]
 }

@@ -22,8 +22,8 @@ import { asPromise } from './maybe-promise.ts'
 /** Memory of a waiting write, besides its command. */
 const WAITING_BYTES = 512
 
-/** Waits for `turn`, but rejects if the write's call times out or is aborted first. */
-type WithDeadline = (turn: Promise<void>) => Promise<void>
+/** Waits for `started`, but rejects if the write's call times out or is aborted first. */
+type WithDeadline = (started: Promise<void>) => Promise<void>
 
 export class PermissionsOrder {
   readonly #limitBytes: number
@@ -48,7 +48,7 @@ export class PermissionsOrder {
   }
 
   /** Whether a write that was admitted by `permissions` may be proposed now, without overtaking an earlier write. */
-  isTurnOf(permissions: PermissionsRevision | undefined): boolean {
+  mayPropose(permissions: PermissionsRevision | undefined): boolean {
     return !this.#hasWaiting && (this.#inProgress === 0 || isSameRevision(permissions, this.#permissions))
   }
 
@@ -63,20 +63,20 @@ export class PermissionsOrder {
   }
 
   /**
-   * Queues a write for which `isTurnOf` was false, and calls `go` when its turn has come. If `deadline` rejects first,
-   * `go` is not called.
+   * Queues a write for which `mayPropose` was false, and calls `go` when the write may be proposed. If `deadline`
+   * rejects first, `go` is not called.
    *
    * @throws `OVERLOADED` - the waiting writes use too much memory already.
    */
-  inTurn<R>(bytes: number, deadline: WithDeadline, go: () => Promise<R>): Promise<R> {
+  enqueue<R>(bytes: number, deadline: WithDeadline, go: () => Promise<R>): Promise<R> {
     const heldBytes = bytes + WAITING_BYTES
     if (this.#waitingBytes + heldBytes > this.#limitBytes) return Promise.reject(tooManyWait())
     return this.#waitIn(this.#waiting, heldBytes, deadline, go)
   }
 
   /**
-   * Like `inTurn`, but for a refused write. Call it before the write's `end`, because `end` starts only a queue that is
-   * not empty. Refused writes need no memory limit of their own, because the limit on writes in progress has covered
+   * Like `enqueue`, but for a refused write. Call it before the write's `end`, because `end` starts only a queue that
+   * is not empty. Refused writes need no memory limit of their own, because the limit on writes in progress has covered
    * them.
    */
   retry<R>(deadline: WithDeadline, go: () => Promise<R>): Promise<R> {
@@ -90,7 +90,7 @@ export class PermissionsOrder {
     go: () => Promise<R>,
   ): Promise<R> {
     let begun: Promise<R> | undefined
-    const { promise: turn, resolve } = Promise.withResolvers<void>()
+    const { promise: started, resolve } = Promise.withResolvers<void>()
     const begin = (): void => {
       begun = asPromise(go)
       resolve()
@@ -98,7 +98,7 @@ export class PermissionsOrder {
     queue.add(begin)
     this.#waitingBytes += heldBytes
     try {
-      await deadline(turn)
+      await deadline(started)
     } catch (error) {
       // If `go` has been called already, ignore the deadline. The result of `go` tells what became of the write.
       if (begun === undefined) throw error

@@ -63,11 +63,11 @@ export function proposeRevocably<R>(
   bytes: () => number,
 ): Promise<R> {
   const { log, admission, writeState } = backend
-  if (writeState.permissionsOrder.isTurnOf(admitted.permissions))
+  if (writeState.permissionsOrder.mayPropose(admitted.permissions))
     return new RevocableWrite(backend, admitted, command).propose()
-  return writeState.permissionsOrder.inTurn(
+  return writeState.permissionsOrder.enqueue(
     bytes(),
-    (turn) => log.within(turn, command.call),
+    (started) => log.within(started, command.call),
     () => new RevocableWrite(backend, admission.recheck(admitted), command).propose(),
   )
 }
@@ -145,7 +145,7 @@ export class RevocableWrite<R> implements Observer {
       .catch((error: unknown) => (failure = error))
       .finally(() => permissionsOrder.end())
     return permissionsOrder.retry(
-      (turn) => log.within(turn, call),
+      (started) => log.within(started, call),
       () => {
         if (failure !== undefined) throw failure
         this.#admitted = admission.recheck(this.#admitted)
@@ -157,7 +157,7 @@ export class RevocableWrite<R> implements Observer {
   /** Waits for the other writes in progress, authorizes this write again, and proposes it if it is still allowed. */
   #proposeAgain(): Promise<R> {
     const result = this.#backend.writeState.permissionsOrder.retry(
-      (turn) => this.#backend.log.within(turn, this.#command.call),
+      (started) => this.#backend.log.within(started, this.#command.call),
       () => {
         this.#admitted = this.#backend.admission.recheck(this.#admitted)
         return this.propose()

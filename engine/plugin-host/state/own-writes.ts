@@ -20,15 +20,16 @@ export class OwnWrites {
   #newWrites = 0
 
   /**
-   * Whether a write was enqueued, and has had no chance yet to be proposed. Even a write with nothing to wait for awaits
-   * its turn, which takes one microtask. Meanwhile it is in no queue, so a synchronous write has to check this instead.
+   * Whether a write was enqueued, and has had no chance yet to be proposed. Even a write with nothing to wait for
+   * awaits `enqueue`, which takes one microtask. Meanwhile it is in no queue, so a synchronous write has to check this
+   * instead.
    */
   get hasNewWrites(): boolean {
     return this.#newWrites > 0
   }
 
   /**
-   * Adds a write. Resolves with the id of the space when it is the write's turn.
+   * Adds a write. Resolves with the id of the space when the write may be proposed.
    *
    * @param readySpace the id of the space, or undefined if the prerequisite is missing.
    * @param create creates the missing prerequisite, and resolves with the id of the space.
@@ -39,20 +40,20 @@ export class OwnWrites {
     create: () => Promise<number>,
   ): Promise<number> {
     this.#newWrites++
-    // Scheduled before the write awaits its turn, so this runs before the write resumes.
+    // Scheduled before the write awaits the result, so this runs before the write resumes.
     void Promise.resolve().then(() => this.#newWrites--)
 
     const space = readySpace === undefined ? create() : Promise.resolve(readySpace)
     const previousTail = this.#tails.get(prerequisite)
     if (readySpace !== undefined && previousTail === undefined) return space
 
-    const turn = this.afterQueued(prerequisite, space)
-    const tail = Promise.allSettled([turn, previousTail]).then((): void => {
+    const ready = this.afterQueued(prerequisite, space)
+    const tail = Promise.allSettled([ready, previousTail]).then((): void => {
       const isLastWrite = this.#tails.get(prerequisite) === tail
       if (isLastWrite) this.#tails.delete(prerequisite)
     })
     this.#tails.set(prerequisite, tail)
-    return turn
+    return ready
   }
 
   /** Resolves like `space`, but not before the writes that are queued now. It does not join the queue. */

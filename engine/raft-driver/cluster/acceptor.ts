@@ -14,7 +14,7 @@
  * | either   | a running cluster admits it, or has it among its founders      | member     |
  * | member   | `stepBack`                                                     | accepted   |
  *
- * Invariant: only this class makes these changes, and only one at a time. The node's own rounds get a `Turn` for that.
+ * Invariant: only this class makes these changes, and only one at a time. The node's own rounds use `runStep` for that.
  */
 import { ConcordError } from '../../../core/errors.ts'
 import type { Founding, IdentityStore, NodeDescriptor } from '../../ports.ts'
@@ -35,8 +35,8 @@ export interface FoundingRule {
   beforeEntering?(founding: Founding): Promise<void>
 }
 
-/** The right to change this node's state, for the length of one step. */
-export interface Turn {
+/** This node's state, which only one step may change until that step ends. */
+export interface LockedState {
   /** Replaces the founding that this node has accepted. Null withdraws the acceptance. */
   hold(founding: Founding | null): Promise<void>
   enter(founding: Founding): Promise<void>
@@ -87,7 +87,7 @@ export class Acceptor {
    * Runs a step of this node's own, which it has chosen while it held the founding `accepted`. Skips the step if the node
    * has entered a cluster or accepted another founding since then.
    */
-  takeTurn(accepted: Founding | null, step: (turn: Turn) => Promise<void>): Promise<void> {
+  runStep(accepted: Founding | null, step: (state: LockedState) => Promise<void>): Promise<void> {
     const { identity } = this.#parts
     return this.#exclusively(async () => {
       if (this.isMember || identity.founding?.id !== accepted?.id) return

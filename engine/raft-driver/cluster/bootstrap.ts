@@ -23,7 +23,7 @@ import {
   type NodeInfo,
 } from '../peers/join-messages.ts'
 import type { CallDeadline } from '../../node/replicated-log.ts'
-import { Acceptor, type Turn } from './acceptor.ts'
+import { Acceptor, type LockedState } from './acceptor.ts'
 import { type BootstrapPlan, type Waiting, chooseFounders, isFounder, isSameNode } from './founders.ts'
 import { type FoundingProtocol, listedProtocol, unlistedProtocol } from './founding-protocol.ts'
 import { NodeSearch, type Search, type SearchResult } from './node-search.ts'
@@ -160,23 +160,23 @@ export class ClusterBootstrap {
     const search = await this.#protocol.search(accepted)
     this.#lastSeen = search.seen
     this.lastSearch = { answered: search.answered, silent: search.silent }
-    await this.acceptor.takeTurn(accepted, async (turn) => {
-      if (!this.#stopping.signal.aborted) await this.#takeNextStep(turn, accepted, search)
+    await this.acceptor.runStep(accepted, async (state) => {
+      if (!this.#stopping.signal.aborted) await this.#takeNextStep(state, accepted, search)
     })
   }
 
   /** Takes the first step that applies. No other node can change the identity while a step runs. */
-  async #takeNextStep(turn: Turn, accepted: Founding | null, search: Search): Promise<void> {
+  async #takeNextStep(state: LockedState, accepted: Founding | null, search: Search): Promise<void> {
     const { seen } = search
     const ownCluster = this.#protocol.ownCluster(accepted, seen)
-    if (ownCluster !== undefined) return turn.enter(ownCluster)
+    if (ownCluster !== undefined) return state.enter(ownCluster)
 
     const followsCoordinator = accepted !== null && !isSameNode(accepted.by, this.#parts.self)
     if (followsCoordinator && !this.#protocol.seesCluster(seen))
-      return this.#awaitCoordinator(turn, accepted, search)
+      return this.#awaitCoordinator(state, accepted, search)
 
     const members = seen.filter((node) => this.#canAdmit(node))
-    if (members.length > 0) return this.#join(turn, accepted, members)
+    if (members.length > 0) return this.#join(state, accepted, members)
 
     const obstacle = this.acceptor.obstacle()
     if (obstacle !== undefined) return this.#report({ problem: obstacle })
@@ -185,7 +185,7 @@ export class ClusterBootstrap {
     if (foreignMember !== undefined)
       return this.#report({ problem: `a member of another cluster than that of ${foreignMember.name}` })
 
-    return this.#tryToFound(turn, accepted, search)
+    return this.#tryToFound(state, accepted, search)
   }
 
   /** Whether the node is a member of a cluster that this node may join. */
@@ -196,18 +196,18 @@ export class ClusterBootstrap {
   // ------------------------------------------------------------------------------------ founding
 
   /** Withdraws this node's acceptance, but only if the coordinator has durably given up the attempt, or is gone. */
-  async #awaitCoordinator(turn: Turn, accepted: Founding, search: Search): Promise<void> {
+  async #awaitCoordinator(state: LockedState, accepted: Founding, search: Search): Promise<void> {
     const { id, by } = accepted
     const coordinator = search.seen.find((node) => isSameNode(node, by))
     const hasGivenUp = coordinator !== undefined && coordinator.founding?.id !== id
     const isGone = coordinator === undefined && (await this.#protocol.isCoordinatorGone(accepted, search))
-    if (hasGivenUp || isGone) return turn.hold(null)
+    if (hasGivenUp || isGone) return state.hold(null)
     const problem = `${by.name}/${by.incarnation}, with which this node has accepted to found a cluster`
     this.#report({ problem })
   }
 
   /** Tries to found a cluster, if enough founders are there and this node is their coordinator. */
-  async #tryToFound(turn: Turn, lastAttempt: Founding | null, search: Search): Promise<void> {
+  async #tryToFound(state: LockedState, lastAttempt: Founding | null, search: Search): Promise<void> {
     const { self, plan } = this.#parts
     const witnesses = search.seen.filter((node) => this.#protocol.isWitness(node))
     const founders = chooseFounders(self, plan, search, witnesses)
@@ -216,7 +216,7 @@ export class ClusterBootstrap {
     if (coordinator.name !== self.name) {
       // Give up this node's attempt. The nodes that have accepted the attempt see that in their next round, and
       // withdraw their acceptances.
-      if (lastAttempt !== null) await turn.hold(null)
+      if (lastAttempt !== null) await state.hold(null)
       return this.#report({ problem: this.#search.cacheDoubt() ?? `${coordinator.name} to found a cluster` })
     }
     const doubt = await this.#protocol.doubtBeforeFounding(search)
@@ -224,12 +224,12 @@ export class ClusterBootstrap {
     if (doubt !== undefined) return this.#report({ problem: doubt })
 
     if (lastAttempt !== null && JSON.stringify(lastAttempt.members) === JSON.stringify(founders))
-      return this.#coordinate(turn, lastAttempt, witnesses)
+      return this.#coordinate(state, lastAttempt, witnesses)
     // Store the new attempt before any node is asked. That also gives up the earlier attempt, because other nodes no
     // longer find it here.
     const founding = this.#newFounding(founders, (lastAttempt?.attempt ?? 0) + 1)
-    await turn.hold(founding)
-    return this.#coordinate(turn, founding, witnesses)
+    await state.hold(founding)
+    return this.#coordinate(state, founding, witnesses)
   }
 
   #newFounding(members: readonly NodeDescriptor[], attempt: number): Founding {
@@ -240,7 +240,7 @@ export class ClusterBootstrap {
   }
 
   /** Asks the other founders and the witnesses to accept. If all of them do, enters the cluster and announces it. */
-  async #coordinate(turn: Turn, founding: Founding, witnesses: readonly NodeInfo[]): Promise<void> {
+  async #coordinate(state: LockedState, founding: Founding, witnesses: readonly NodeInfo[]): Promise<void> {
     const { self } = this.#parts
     const otherFounders = founding.members.filter((node) => node.incarnation !== self.incarnation)
     const mereWitnesses = witnesses.filter((node) => !isFounder(node, founding))
@@ -252,7 +252,7 @@ export class ClusterBootstrap {
     ])
     const problem = problems.find((answer) => answer !== undefined)
     if (problem !== undefined) return this.#report({ problem })
-    await turn.enter(founding)
+    await state.enter(founding)
     const announcement = encodeJoinRequest({ kind: 'founded', founding })
     // Ignore failures. A founder that misses the announcement learns the same in a later round.
     for (const { address } of otherFounders) void this.#ask(address, announcement).catch(() => undefined)
@@ -268,22 +268,22 @@ export class ClusterBootstrap {
 
   // ------------------------------------------------------------------------------------- joining
 
-  /** Asks the members of a cluster in turn to admit this node, because some may be cut off from their leader. */
-  async #join(turn: Turn, accepted: Founding | null, members: readonly NodeInfo[]): Promise<void> {
+  /** Asks one member of a cluster after another to admit this node, because some may be cut off from their leader. */
+  async #join(state: LockedState, accepted: Founding | null, members: readonly NodeInfo[]): Promise<void> {
     const { self, rejoins } = this.#parts
-    if (accepted !== null && !this.#protocol.keepsAcceptanceWhileJoining) await turn.hold(null)
+    if (accepted !== null && !this.#protocol.keepsAcceptanceWhileJoining) await state.hold(null)
     const problems: string[] = []
     for (const { name, address, founding } of members) {
       try {
         const request = encodeJoinRequest({ kind: 'join', node: self, passedOn: false })
         const admission = decodeJoin(await this.#ask(address, request))
-        return await turn.enter(admission.founding)
+        return await state.enter(admission.founding)
       } catch (error) {
         const code = ConcordError.is(error) ? error.code : undefined
         if (code === 'IDENTITY_MISMATCH') return this.#stopForTakenName((error as Error).message)
         // The cluster admitted this node at an earlier request, whose answer was lost, and has removed it since. Enter
         // the cluster anyway. This node then learns of its removal like any other member, and joins as a new incarnation.
-        if (code === 'NODE_REMOVED' && rejoins === true && founding !== null) return turn.enter(founding)
+        if (code === 'NODE_REMOVED' && rejoins === true && founding !== null) return state.enter(founding)
         problems.push(`${name} at ${address} to admit it: ${(error as Error).message}`)
       }
       if (this.#stopping.signal.aborted) return

@@ -145,7 +145,7 @@ export class Lineage {
 
   /**
    * Whether `test` holds for the point, or for an earlier backup with the same data. A point with `isUnchanged` has the
-   * same data as the backup that its cluster restored. That backup may in turn be unchanged, and so on.
+   * same data as the backup that its cluster restored. That backup may itself be unchanged, and so on.
    */
   #holdsForSameWrites(point: Point, test: (same: Point) => boolean): boolean {
     const branches = this.#clusters.get(point.cluster)?.ancestry?.branches ?? []

@@ -58,7 +58,7 @@ export interface LimitOptions extends WriteOptions {
   readonly blockFor?: number | undefined
   /**
    * How to answer if this call needs a new counter and there is no memory left for one. The default is the node's
-   * setting `plugins.coordination.limitsWhenFull`, which in turn defaults to `error`.
+   * setting `plugins.coordination.limitsWhenFull`, which itself defaults to `error`.
    */
   readonly whenFull?: LimitWhenFull | undefined
   /**

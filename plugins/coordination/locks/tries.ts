@@ -7,9 +7,9 @@
  * them. The node follows these queues in memory, in a `LockTable`. That table may lag behind the store.
  *
  * A try for a held lock only reads, to confirm that the tickets which block it still exist. A try for a free lock
- * writes its ticket. The tries at one node take turns: if ten arrive for a free lock with one permit, one writes its
- * ticket, and nine wait to see the result. A try can still lose a race against another node, or against a caller that
- * is willing to wait. Its ticket then lands behind others, and the node removes it before it answers.
+ * writes its ticket. The tries at one node write one after the other: if ten arrive for a free lock with one permit,
+ * one writes its ticket, and nine wait to see the result. A try can still lose a race against another node, or against
+ * a caller that is willing to wait. Its ticket then lands behind others, and the node removes it before it answers.
  *
  * It would be simpler to write the ticket only if the lock has room. But no command in the replicated log can count the
  * tickets of a lock.
@@ -127,9 +127,9 @@ export class Tries {
 
   /**
    * Removes a ticket that has landed behind others, and returns undefined. If the ticket stops waiting first, normally
-   * because its turn has come, returns the ticket with its new state instead.
+   * because it has got the lock, returns the ticket with its new state instead.
    *
-   * A ticket whose turn has come should not be removed. It counts as a holder until its removal, so other tries would
+   * A ticket that has got the lock should not be removed. It counts as a holder until its removal, so other tries would
    * be refused a lock that no caller gets. That is why the removal checks that the blocking tickets are still there.
    */
   async #withdraw(call: Call, { name, key, permits }: Try, token: Revision): Promise<Placed | undefined> {

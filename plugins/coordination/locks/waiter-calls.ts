@@ -1,6 +1,6 @@
 /**
  * Keeps a crowd of callers that wait for locks from delaying the callers that hold locks. It runs in the callers'
- * process, and turns.ts sends the calls of waiters through it.
+ * process, and waiter-sender.ts sends the calls of waiters through it.
  *
  * Each waiter renews its place in the lock's queue regularly, as a holder does, and finally releases it. Renewals
  * overtake the other waiting calls of a client, and releases overtake reads. But that does not help a holder if
@@ -30,7 +30,7 @@ export class WaiterCalls {
   #inProgress = 0
   #succeeded = 0
 
-  /** How many calls have succeeded so far. turns.ts uses it to tell whether the line of calls is still moving. */
+  /** How many calls have succeeded so far. It tells waiter-sender.ts whether the line of calls is still moving. */
   get succeeded(): number {
     return this.#succeeded
   }

@@ -7,11 +7,11 @@
  * a list of "versions", which are its states after each write, newest first. The table also has a "cursor" for the
  * prefix. The cursor `{ after: 100, through: 250 }` says that the changes 101 to 250 have been copied.
  *
- * Several members (nodes of the cluster) may copy the same prefix. They take turns, and the cursor tells each what the
- * others have done already.
+ * Several members (nodes of the cluster) may copy the same prefix. They save one after the other, and the cursor tells
+ * each what the others have done already.
  *
- * Saving may have to wait for this member's turn, or for a leader. The log could drop changes meanwhile, so reading is
- * separate from saving:
+ * Saving may have to wait for the members that save first, or for a leader. The log could drop changes meanwhile, so
+ * reading is separate from saving:
  *
  * 1. `#read` follows the log, and puts the versions into a queue in memory.
  * 2. `beginRound` sets the content of the queue aside as one "round", and starts a new queue.
@@ -34,7 +34,7 @@ import { merged, retained, totalWeightOf, type Version, versionsIn } from './ver
 /** Reading pauses while the queue holds this many bytes. */
 const QUEUE_BYTES = 8 * 1024 * 1024
 /** Reading yields to the event loop after so many keys. */
-const KEYS_PER_TURN = 512
+const KEYS_PER_PASS = 512
 /**
  * The cursor is normally written together with new versions, so it lags while no key under the prefix changes. A
  * starting member reads the log from the cursor on, so the cursor must not lag too far. It is therefore also written by
@@ -139,7 +139,7 @@ export class Copier {
     const reading = this.#reading
     try {
       for (let keys = 0; !(this.#isPaused = this.#queuedBytes >= QUEUE_BYTES);) {
-        if (keys === KEYS_PER_TURN) return this.#ctx.clock.soon(this.#read)
+        if (keys === KEYS_PER_PASS) return this.#ctx.clock.soon(this.#read)
         if (this.#rest.length > 0) {
           this.#enqueue(this.#rest.pop()!)
           keys++

@@ -1,6 +1,6 @@
 /**
- * Reads the kept versions of one key, and finds the gaps between them. A `KeptKey` is valid only in the turn of the event loop
- * that made it.
+ * Reads the kept versions of one key, and finds the gaps between them. A `KeptKey` is valid only in the pass of the
+ * event loop that made it.
  */
 import type { Key, Revision } from '../../../engine/plugin.ts'
 import { idOf, type Span, type VersionTable } from './table.ts'

@@ -9,8 +9,8 @@
  * This class runs a loop that lets the copiers save, and removes old versions. One pass of the loop is a "round".
  *
  * Every member (node of the cluster) that has the option runs rounds, because the leader may lack the option. To avoid
- * doing the work twice, members take turns: the leader saves at once, the next member waits 500 ms, the third 1 s, and
- * so on. So all but the first usually find the work done.
+ * doing the work twice, members save one after the other: the leader saves at once, the next member waits 500 ms, the
+ * third 1 s, and so on. So all but the first usually find the work done.
  *
  * Versions could instead be saved by the replicated state machine, as part of each write. But that would slow down all
  * writes. It would also change the rules that all members apply, which would prevent the rollback of an upgrade.
@@ -43,10 +43,10 @@ const CHECK_MS = 1000
  * earlier or by other members.
  */
 const CHECK_WHILE_OFF_MS = 60_000
-/** Before a round, a member waits this long for each member that has an earlier turn. */
-const TURN_MS = 500
-/** No member waits for more than this many turns. */
-const MAX_TURNS = 10
+/** Before a round, a member waits this long for each member that saves before it. */
+const DELAY_PER_MEMBER_MS = 500
+/** No member waits for more than this many others. */
+const MAX_MEMBERS_AHEAD = 10
 /** How often a member removes the versions of keys that were deleted long ago, and of prefixes that nobody keeps. */
 const CLEANUP_MS = 3_600_000
 /** How long a closing node may take to save its waiting versions. */
@@ -164,7 +164,7 @@ export class KeptVersions {
     }
   }
 
-  /** Cleans up and saves what is due, when it is this member's turn. Resolves with whether there was work. */
+  /** Cleans up and saves what is due, after a delay for the members ahead. Resolves with whether there was work. */
   async #round(): Promise<boolean> {
     const { clock, signal } = this.#ctx
     const { table } = this
@@ -174,8 +174,8 @@ export class KeptVersions {
     // then erased, and `erased` says how far that has got.
     const needsCleanup = table.exists && (isCleanupDue || table.state.erased < table.state.compacted)
     if (due.length === 0 && !needsCleanup) return false
-    const turn = this.#turn()
-    if (turn > 0) await sleep(clock, turn * TURN_MS, { signal, keepAlive: false })
+    const membersAhead = this.#membersAhead()
+    if (membersAhead > 0) await sleep(clock, membersAhead * DELAY_PER_MEMBER_MS, { signal, keepAlive: false })
     if (!this.#ctx.figures().raft.isReady) return true
     await this.#writes.run('', signal, async () => {
       // Erase the versions that `compactHistory` has only hidden. The member that took that call normally erases them
@@ -198,15 +198,15 @@ export class KeptVersions {
   }
 
   /**
-   * Returns this member's place in the order of saving, from 0. The leader is first. If the store runs on PostgreSQL,
-   * the first process in the list of members is first.
+   * Returns how many members save before this one. The leader is first. If the store runs on PostgreSQL, the first
+   * process in the list of members is first.
    */
-  #turn(): number {
+  #membersAhead(): number {
     const { members } = this.#ctx.figures()
     const ordered = members.toSorted((a, b) => Number(b.isLeader) - Number(a.isLeader))
     return Math.min(
       ordered.findIndex(({ isSelf }) => isSelf),
-      MAX_TURNS,
+      MAX_MEMBERS_AHEAD,
     )
   }
 

@@ -251,7 +251,7 @@ export class VersionTable {
   }
 
   /**
-   * Writes the steps in one transaction, or returns false if they have to be planned again. Must be called in the turn
+   * Writes the steps in one transaction, or returns false if they have to be planned again. Must be called in the pass
    * of the event loop in which they were planned. Otherwise it could check against a newer `STATE` than the plan saw.
    */
   async #commit(

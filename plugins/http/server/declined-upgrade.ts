@@ -48,7 +48,7 @@ function* bufferedChunks(request: IncomingMessage): Generator<Buffer> {
   while (request.readableLength > 0) yield request.read() as Buffer
 }
 
-/** @param fields names and values in turns. */
+/** @param fields alternating names and values. */
 function linesOf(fields: readonly string[]): string {
   let lines = ''
   for (let at = 0; at < fields.length; at += 2) {

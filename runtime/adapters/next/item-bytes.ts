@@ -7,7 +7,7 @@ import * as zlib from 'node:zlib'
 const SMALL_BYTES = 256 * 1024
 /** The largest serialized item. It bounds the memory of one read, and the time that deserializing takes on the event loop. */
 const MAX_BYTES = 64 * 2 ** 20
-/** The size of zlib's output chunks. It is large, because each chunk takes a turn of the event loop. */
+/** The size of zlib's output chunks. It is large, because each chunk takes a pass of the event loop. */
 const CHUNK_BYTES = 2 ** 20
 /** The first byte of all that V8 serializes. */
 const V8_MARK = 0xff

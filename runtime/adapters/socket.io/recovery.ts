@@ -222,7 +222,7 @@ export class Recovery {
     const seen = seenBy(loaded, offset, parsedOffset)
     const session: Tracked = { stage: { name: 'connecting' }, rooms, seen, arrival, offset }
 
-    // During each wait, another connection of the client may take the session over in turn.
+    // During each wait, another connection of the client may take the session over from this one.
     const isOwner = (): boolean => this.#tracked.get(sid) === session
     await this.#takeOver(sid, session)
     if (!isOwner()) return undefined
@@ -267,7 +267,7 @@ export class Recovery {
       if (hasServer(position) && position.server !== this.#link.id) this.#clientsAhead.add(sid, position)
   }
 
-  /** Saves a session in the next turn of the event loop, so that several changes share a write. */
+  /** Saves a session in the next pass of the event loop, so that several changes share a write. */
   #saveSoon(sid: string): void {
     if (this.#changed.size === 0) {
       systemPorts.clock.after(0, () => {

@@ -106,7 +106,7 @@ export class Requests {
     return promise
   }
 
-  /** Resolves when no request is in progress, and the callers have had a turn of the event loop to act on their answers. */
+  /** Resolves when no request is in progress, and callers have had a pass of the event loop to act on their answers. */
   async idle(): Promise<void> {
     do {
       await this.#calls.idle()

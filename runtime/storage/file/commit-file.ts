@@ -7,7 +7,7 @@
  *
  * The file is only an additional check. No write to the log waits for it, and a node also starts without it.
  *
- * The file has two slots of fixed size, which are overwritten in turn. If a crash tears the write of record 7, the
+ * The file has two slots of fixed size, which are overwritten alternately. If a crash tears the write of record 7, the
  * other slot still has record 6. Overwriting also means that the file does not grow after its creation.
  * docs/internals/disk-format.md has the exact format.
  */

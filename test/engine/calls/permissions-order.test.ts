@@ -34,16 +34,16 @@ describe('a write authorized under newer rights', () => {
     const { order, done, say } = world()
     const first = Promise.withResolvers<string>()
     void count(order, old, first.promise)
-    assert.ok(order.isTurnOf(old))
-    assert.ok(!order.isTurnOf(newer))
-    const calls = [order.inTurn(10, ever, say('second')), order.inTurn(10, ever, say('third'))]
-    assert.ok(!order.isTurnOf(old), 'no write overtakes the waiting ones')
+    assert.ok(order.mayPropose(old))
+    assert.ok(!order.mayPropose(newer))
+    const calls = [order.enqueue(10, ever, say('second')), order.enqueue(10, ever, say('third'))]
+    assert.ok(!order.mayPropose(old), 'no write overtakes the waiting ones')
     await settled()
     assert.deepEqual(done, [])
     first.resolve('first')
     assert.deepEqual(await Promise.all(calls), ['second', 'third'])
     assert.deepEqual(done, ['second', 'third'])
-    assert.ok(order.isTurnOf(newer) && order.isTurnOf(old))
+    assert.ok(order.mayPropose(newer) && order.mayPropose(old))
   })
 
   test('is not proposed when its caller gives up while it waits', async () => {
@@ -51,7 +51,7 @@ describe('a write authorized under newer rights', () => {
     const first = Promise.withResolvers<string>()
     void count(order, old, first.promise)
     const late = new Error('too late')
-    assert.equal(await rejection(order.inTurn(10, () => Promise.reject(late), say('never'))), late)
+    assert.equal(await rejection(order.enqueue(10, () => Promise.reject(late), say('never'))), late)
     first.resolve('first')
     await settled()
     assert.deepEqual(done, [])
@@ -65,7 +65,7 @@ describe('a write authorized under newer rights', () => {
       await turn
       throw new Error('too late')
     }
-    const call = order.inTurn(10, deadline, say('gone'))
+    const call = order.enqueue(10, deadline, say('gone'))
     first.resolve('first')
     assert.equal(await call, 'gone')
   })
@@ -74,27 +74,27 @@ describe('a write authorized under newer rights', () => {
     const { order, done, say } = world()
     const first = Promise.withResolvers<string>()
     void count(order, old, first.promise)
-    const refused = order.inTurn(10, ever, () => {
+    const refused = order.enqueue(10, ever, () => {
       throw new Error('forbidden')
     })
-    const next = order.inTurn(10, ever, say('next'))
+    const next = order.enqueue(10, ever, say('next'))
     first.resolve('first')
     assert.equal((await rejection(refused)).message, 'forbidden')
     assert.equal(await next, 'next')
     assert.deepEqual(done, ['next'])
-    assert.ok(order.isTurnOf(old))
+    assert.ok(order.mayPropose(old))
   })
 
   test('is refused when too many bytes wait, and accepted again when those have been proposed', async () => {
     const { order, say } = world(2000)
     const first = Promise.withResolvers<string>()
     void count(order, old, first.promise)
-    const waiting = order.inTurn(1000, ever, say('large'))
-    const error = await rejection(order.inTurn(1000, ever, say('too much')))
+    const waiting = order.enqueue(1000, ever, say('large'))
+    const error = await rejection(order.enqueue(1000, ever, say('too much')))
     assert.equal(error.code, 'OVERLOADED')
     first.resolve('first')
     await waiting
     void count(order, old, new Promise(() => {}))
-    void order.inTurn(1000, ever, say('later'))
+    void order.enqueue(1000, ever, say('later'))
   })
 })

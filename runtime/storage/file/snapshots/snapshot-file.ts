@@ -170,7 +170,7 @@ export async function readBlocks(snapshot: SnapshotFile, first: number, count: n
 
 /**
  * Yields the whole payload, one run at a time. While the caller uses one run, the next run is read into a second
- * buffer. The two buffers take turns, so a run is valid only until the caller requests the next one.
+ * buffer. The two buffers alternate, so a run is valid only until the caller requests the next one.
  *
  * Rejects with `CORRUPTED` if a block is damaged or the chain does not match. The chain is checked only after the last
  * run, so the caller must read to the end before it trusts the data.
