@@ -240,6 +240,9 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * A function takes no `requestId`, because Concord cannot store its result. To retry it safely, let it put a key that
    * marks the work as done, and return early if it finds that key.
    *
+   * The function's reads see your earlier writes on this `db`, even those that you have not awaited. But its keys are
+   * unknown until it commits, so your later calls can overtake it. Await it if their order matters.
+   *
    * Transactions normally run concurrently. To avoid repeated conflicts, those that compete for a key run one after the
    * other. If transaction A is changing a key that B has read, B waits in a queue until A has finished, and then runs
    * again.
