@@ -4,7 +4,7 @@
  *
  * - `checkStall`: a briefly blocked event loop delays a call, but does not make it fail.
  * - `checkClose`: `close()` lets the calls that were made before it finish.
- * - `checkOrder`: a caller's writes are applied in the order of its calls, even if it does not await each one.
+ * - `checkOrder`: calls that overlap take effect in the order in which they were made, even if they are not awaited.
  * - `checkFullStore`: a store at its memory quota refuses new data, but calls such as locks keep working. The check
  *   reports every call that rejects, so its caller must filter out the calls that were rightly refused for adding data.
  *
@@ -14,13 +14,16 @@
  */
 import { randomBytes } from 'node:crypto'
 import type { Store } from '../../../engine/api/store.ts'
+import { quote } from '../../../core/base/quote.ts'
 import { ConcordError, messageOf } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
+import { callByName } from './beside/samples.ts'
+import { MARK_KEY } from './order-probe.ts'
 
 /** How long the event loop is blocked. This is so long that a node could mistake the silence for a loss of contact. */
 const STALL_MS = 1500
-/** The key that `checkOrder` writes to learn the store's current revision. */
-const MARK_KEY = 'conformance-order'
+/** On how many of the keys that a call writes `checkOrder` tries to overtake it. */
+const MAX_RACED_KEYS = 100
 /** The sizes of the values that fill a store, largest first. */
 const FILLER_BYTES = [50_000, 2000, 100, 1]
 
@@ -107,41 +110,70 @@ export async function checkClose(
 }
 
 /**
- * Makes a put, the call and another put without waiting in between, and checks that the call's writes land between the
- * two puts. Nothing else may write to the store meanwhile.
+ * Checks that each call keeps its place among the calls that overlap it. The store needs the plugin of order-probe.ts,
+ * and nothing else may write to it meanwhile.
  *
- * Each write raises the store's revision by one, so the revisions show the order. `before` and `after` are the
- * revisions of the two puts. `start` and `end` come from two more puts, one before all of this and one after it. For a
- * call that writes once:
+ * It makes a "mark", the call and another mark without waiting in between. A mark is a write that overlaps every call,
+ * so the call's writes must land between the two. Each write raises the store's revision by one, so the revisions show
+ * the order. `before` and `after` are the revisions of the two marks. `start` and `end` come from two more marks, one
+ * before all of this and one after it. For a call that writes once:
  *
  * - `start` 10, `before` 11, `after` 13, `end` 14: the call wrote revision 12, which is correct.
  * - `start` 10, `before` 12: the call wrote revision 11, which is too early.
  * - `after` 12, `end` 14: the call wrote revision 13, which is too late.
+ *
+ * A mark also waits for a call whose `touches` misses a key. So `overtakenKey` then tries each key that the call wrote.
  */
 export async function checkOrder({ name, db }: Subject, samples: readonly CallSample[]): Promise<Breach[]> {
   const breaches: Breach[] = []
-  const revisionNow = async (): Promise<number> => (await db.put(MARK_KEY, 0)).revision
   for (const sample of samples.filter(({ isOrdered }) => isOrdered)) {
     const call = await sample.prepare(db)
-    const start = await revisionNow()
-    const [before, [outcome], after] = await Promise.all([
-      revisionNow(),
-      Promise.allSettled([call()]),
-      revisionNow(),
-    ])
-    const end = await revisionNow()
-    const breach = (text: string): Breach => ({
-      call: sample.name,
-      message: `${sample.name} on ${name} ${text}`,
-    })
-    if (outcome.status === 'rejected')
-      breaches.push(failure(sample, `on ${name}, between two puts`, outcome.reason))
-    else if (before !== start + 1) breaches.push(breach('overtakes a put that was called before it'))
-    else if (end !== after + 1) breaches.push(breach('is overtaken by a put that was called after it'))
-    if (outcome.status === 'fulfilled') await dispose(outcome.value)
+    const start = await mark(db)
+    const [before, [outcome], after] = await Promise.all([mark(db), Promise.allSettled([call()]), mark(db)])
+    const end = await mark(db)
+    const report = (text: string): void =>
+      void breaches.push({ call: sample.name, message: `${sample.name} on ${name} ${text}` })
+    if (outcome.status === 'rejected') {
+      breaches.push(failure(sample, `on ${name}, between two writes`, outcome.reason))
+      continue
+    }
+    const writtenKeys = [...(await changesAfter(db, start)).keys()].slice(0, MAX_RACED_KEYS)
+    await dispose(outcome.value)
+    if (before !== start + 1) report('overtakes an earlier write that overlaps it')
+    else if (end !== after + 1) report('is overtaken by a later write that overlaps it')
+    else if (writtenKeys.length > 0) {
+      const key = await overtakenKey(db, call, writtenKeys)
+      if (key !== undefined) report(`writes the key ${quote(key)}, but a later call on that key overtakes it`)
+    }
   }
   return breaches
 }
+
+/**
+ * Repeats the call, and at once starts one transaction for each key, which reads only that key. Returns a key that the
+ * call has written after that key's transaction. The repeated call may be refused, or may write other keys this time.
+ */
+async function overtakenKey(
+  db: Store,
+  call: PreparedCall,
+  keys: readonly string[],
+): Promise<string | undefined> {
+  const start = await mark(db)
+  const follow = (key: string, at: number): Promise<{ readonly revision: number }> => {
+    const ops = [{ op: 'put', key: `${MARK_KEY}/${at}`, value: 0 }] as const
+    return db.txn({ compare: [{ key, revision: 0 }], success: ops, failure: ops })
+  }
+  const [result, ...followers] = await Promise.all([call().catch(() => undefined), ...keys.map(follow)])
+  await mark(db)
+  const revisions = await changesAfter(db, start)
+  await dispose(result)
+  return keys.find((key, at) => (revisions.get(key) ?? 0) > followers[at]!.revision)
+}
+
+const mark = (db: Store): Promise<number> => callByName(db, 'conformanceOrder.mark', []) as Promise<number>
+
+const changesAfter = async (db: Store, after: number): Promise<ReadonlyMap<string, number>> =>
+  new Map((await callByName(db, 'conformanceOrder.changes', [{ after }])) as [string, number][])
 
 /**
  * Fills the store with ever smaller values until it refuses even one byte, and then makes the calls. The store should

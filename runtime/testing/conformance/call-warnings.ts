@@ -23,6 +23,7 @@ import {
 } from './call-promises.ts'
 import type { ConformanceWarning, Skipped } from './findings.ts'
 import { type LifecycleTest, builtinsWith, configWith } from './lifecycle.ts'
+import { orderProbe } from './order-probe.ts'
 import type { MethodUse, Step } from './usage.ts'
 
 const QUOTA_BYTES = 1024 * 1024
@@ -45,7 +46,7 @@ const ADVICE: Readonly<Record<ConformanceWarning['promise'], string>> = {
   stall: 'Use no shorter time limit than the deadline of the call',
   close: 'Use call.store in an operation, and declare timeoutMs only if it waits for long',
   order:
-    'Read and write in one operation, which awaits its writes, is not pipelined, and calls nextWriteIsLast() only before the last one',
+    'Read and write in one operation, which lists every key in touches and awaits its writes. A pipelined one starts them before its first await',
   'full-store':
     "Unless it stores the application's data, keep its keys in the plugin's space, or declare them in records",
 }
@@ -68,7 +69,13 @@ export async function warningsAboutCalls(
   const opened: Subject[] = []
   const open = async (limits?: { readonly memoryBytes: number }): Promise<Subject> => {
     const { definition, token } = life
-    const config = { ...configWith(life, definition), limits: { ...life.config.limits, ...limits } }
+    const base = configWith(life, definition)
+    const config = {
+      ...base,
+      use: [...base.use!, orderProbe],
+      plugins: { ...base.plugins, [orderProbe.name]: true },
+      limits: { ...base.limits, ...limits },
+    }
     const resolved = await resolveConfig(config, { builtins: builtinsWith(life, definition) })
     const node = await openResolved(resolved, { openEndpoint: undefined })
     const db = token === undefined ? node : node.with({ token })

@@ -76,7 +76,7 @@ export interface ConformanceWarning {
    * Names the promise that the call breaks:
    * - `stall`: a blocked event loop only delays a call, and does not make it fail.
    * - `close`: `close()` lets earlier calls finish.
-   * - `order`: a call's writes keep their place among the other writes of its caller.
+   * - `order`: a call keeps its place among its caller's other calls on the same keys.
    * - `full-store`: the call still works when the store has reached its memory quota.
    */
   readonly promise: 'stall' | 'close' | 'order' | 'full-store'

@@ -31,7 +31,8 @@ function probe(effects: string[], hold?: Promise<void>): NonNullable<Config['use
       summary: 'Writes.',
       access: 'store',
       effect: 'write',
-      touches: () => [{ space: 'probe', key: 'k' }],
+      // It also names the application's key `k`, so that a later put of that key waits.
+      touches: () => [{ space: 'probe', key: 'k' }, { key: 'k' }],
       run: async ({ space }: Call) => {
         await hold
         await space.put('k', 1)

@@ -20,7 +20,7 @@ const writing = (run: (call: OperationCall<{ store: Store }>) => unknown) =>
   declared({ effect: 'write', run })
 
 const operations = {
-  undeclared: writing(async ({ space }) => space.put('n', ((await space.get<number>('n')) ?? 0) + 1)),
+  all: writing(async ({ space }) => space.put('n', ((await space.get<number>('n')) ?? 0) + 1)),
   declared: declared({
     effect: 'write',
     touches: () => [{ space: 'sample', key: 'm' }],
@@ -63,16 +63,58 @@ test('each broken promise is a warning that names the call', async (t) => {
   assert.deepEqual(findings, [])
   assert.deepEqual(
     warnings.map(({ promise, message }) => `${promise} ${message.split(' ')[0]}`),
-    [
-      'stall impatient',
-      'close outside',
-      'order readsFirst',
-      'full-store large',
-      'order undeclared',
-      'order outside',
-      'order large',
-    ],
+    ['stall impatient', 'close outside', 'order readsFirst', 'full-store large'],
   )
+})
+
+test('the check of the order finds missing keys and late writes, and accepts correct calls', async () => {
+  type Call = OperationCall<{ store: Store }>
+  const onKeys = (touches: readonly object[], run: (call: Call) => unknown, order?: string) =>
+    declared({ effect: 'write', touches: () => touches, order, run })
+  const a = { key: 'a' }
+  const putBoth = ({ store }: Call) => Promise.all([store.put('a', 1), store.put('b', 1)])
+  const copy = async ({ store }: Call) => store.put('a', (await store.get('b')) ?? 0)
+  let made = 0
+  const correct = {
+    both: onKeys([a, { key: 'b' }], putBoth),
+    pipelined: onKeys([a, { key: 'b' }], putBoth, 'pipelined'),
+    afterWrites: onKeys([a, { key: 'b' }], putBoth, 'afterWrites'),
+    grouped: onKeys([a, { key: 'b', isRead: true }], copy, 'grouped'),
+    copies: onKeys([a, { key: 'b', isRead: true }], copy),
+    newKey: onKeys([{ prefix: 'new/' }], ({ store }) => store.put(`new/${made++}`, 1)),
+    own: onKeys([{ space: 'sample', key: 'n' }], ({ space }) => space.put('n', 1)),
+  }
+  const faulty = {
+    missesWrite: onKeys([a], putBoth, 'pipelined'),
+    missesOutside: onKeys([a], ({ service }) => service.store.put('b', 1)),
+    writesLate: onKeys(
+      [{ space: 'sample', key: 'n' }],
+      ({ space }) => settled().then(() => space.put('n', 1)),
+      'pipelined',
+    ),
+    missesRead: onKeys([a], copy),
+  }
+  const forwards = ({ store }: MethodContext) => call(store, 'copies')
+  const setup = (ctx: Context) => ({ store: ctx.store })
+  const plugin = pluginOf({ ...correct, ...faulty }, 'sample', { methods: { forwards }, setup })
+  const warnings: string[] = []
+  const findings = await pluginConformance(plugin as never, {
+    config: { plugins: { auth: false, http: false, otel: false, prometheus: false, console: false } },
+    async exercise(_, db) {
+      for (const name of [...Object.keys({ ...correct, ...faulty }), 'forwards']) await call(db, name)
+    },
+    onSkipped: ({ check, reason }) => assert.doesNotMatch(check, /order/, reason),
+    onWarning({ promise, message }) {
+      if (promise === 'order') warnings.push(message.split(/[,.]/)[0]!)
+    },
+  })
+  assert.deepEqual(findings, [])
+  assert.deepEqual(warnings, [
+    'missesWrite on a node writes the key "b"',
+    'missesOutside on a node writes the key "b"',
+    'writesLate on a node is overtaken by a later write that overlaps it',
+    'missesRead has used a key that its "touches" does not list',
+  ])
 })
 
 test('a background write causes no warning, and hides no call that loses its order only at its first use', async () => {
@@ -80,8 +122,8 @@ test('a background write causes no warning, and hides no call that loses its ord
   let isFirstUse = true
   const setup = (ctx: Context) => {
     isFirstUse = true
-    // The check of the order makes four puts for each call, and `declared` is the first call. On the first node of that
-    // check, a write of the plugin lands between the first two puts.
+    // The check of the order makes four writes for each call, and `declared` is the first call. On the first node of that
+    // check, a write of the plugin lands between the first two writes.
     ctx.hooks.write.tap(({ writes: [write] }) => {
       if (write?.op !== 'put' || write.key !== 'conformance-order' || backgroundWrite !== undefined) return
       backgroundWrite = Promise.resolve().then(() => ctx.space.put('heartbeat', 1))

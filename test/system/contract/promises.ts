@@ -47,7 +47,9 @@ async function subjectOf(t: TestContext, kind: StoreKind, limits: Config['limits
     // A `close()` that waits for a stream or a lock outlasts the test.
     shutdownMs: 600_000,
     limits,
+    use: [join(import.meta.dirname, 'order-probe.ts')],
     plugins: {
+      ...{ 'conformance-order': true },
       'audit-log': { dir: join(root, folder, 'audit') },
       auth: { bootstrapToken: TOKEN },
       backup: { dir: join(root, folder, 'backups') },
@@ -92,8 +94,7 @@ export function promiseTests(kinds: readonly StoreKind[]): void {
     })
 
     test(`every write keeps its order, and a full store refuses only new data: ${kind.name}`, async (t) => {
-      // Two timers must not fire while the order is checked. After 100 ms, the first use of a feature lets unrelated
-      // writes pass. After 15 s, the plugin `auth` records the token's use, which would look like a late write of a call.
+      // After 15 s, the plugin `auth` records the token's use, which would look like a late write of a call.
       const slowly: SlowMotion = kind.isExternal ? allowSlowMotion(t) : (work) => work()
       const subject = await subjectOf(t, kind, { memoryBytes: 2 ** 20 })
       const samples = await builtinSamples()
