@@ -2,6 +2,7 @@
  * The plugin that `checkOrder` (call-promises.ts) needs beside the plugins under test. Only calls that overlap are
  * ordered, and no call of the store itself overlaps a plugin's own state. So this plugin adds one that overlaps all.
  */
+import { MESSAGE_PREFIX } from '../../../engine/helpers/message-keys.ts'
 import { definePlugin } from '../../../engine/plugin.ts'
 
 export const MARK_KEY = 'conformance-order'
@@ -11,10 +12,11 @@ export const orderProbe = definePlugin({
   version: '1.0.0',
   apiVersion: 1,
   setup(ctx) {
-    /** The revision of the last change of each key. */
+    /** The revision of the last change of each key. A message passes through a key, which no other call uses. */
     const revisions = new Map<string, number>()
     ctx.hooks.applied.tap(({ changes }) => {
-      for (const { key, revision } of changes) if (!key.startsWith(MARK_KEY)) revisions.set(key, revision)
+      for (const { key, revision } of changes)
+        if (!key.startsWith(MARK_KEY) && !key.startsWith(MESSAGE_PREFIX)) revisions.set(key, revision)
     })
     return revisions
   },
