@@ -172,9 +172,10 @@ const plugin = definePlugin({
       input: { sequence: { type: 'string', description: 'the name of the sequence' } },
       access: ({ sequence }) => [{ permission: 'write', key: \`${name}/\${sequence}\` }],
       effect: 'write',${verb}
-      // Lets concurrent calls be sent in one batch. Use it only if \`run\` makes one write, and reads nothing first.
-      order: 'pipelined',
+      // Every key that a call reads or writes. Calls on the same key take effect in the order in which they were made.
       touches: ({ sequence }) => [{ space: '${name}', key: sequence }],
+      // Sends concurrent calls in one batch. Remove it if \`run\` reads first, or writes after an \`await\`.
+      order: 'pipelined',
       async run(call, { sequence }) {
         const next = await call.propose({ sequence })
         if (next !== undefined) return next

@@ -69,7 +69,10 @@ const plugin = definePlugin({
       isAdminChange: true,
       target: ['tenant'],
       order: 'pipelined',
-      touches: ({ tenant: name }) => [{ space: 'quotas', key: name }],
+      touches: ({ tenant: name }) => [
+        { space: 'quotas', key: name },
+        { prefix: `${name}:`, isRead: true },
+      ],
       async run(call, { tenant: name }) {
         checkTenant(name)
         const result = await call.propose({ kind: 'remove', tenant: name }, { freesMemory: true })

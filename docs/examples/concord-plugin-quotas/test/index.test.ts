@@ -9,6 +9,7 @@ test('keeps the contract of plugins', async () => {
       await db.quotas.set({ tenant: 'acme', maxKeys: 1 })
       await db.put('acme:a', 1)
       await assert.rejects(db.put('acme:b', 2), { code: 'RULE_BROKEN' })
+      await Promise.all([db.quotas.remove({ tenant: 'acme' }), db.put('acme:b', 2)])
     },
   })
   assert.deepEqual(findings, [])
