@@ -19,7 +19,8 @@ const after =
   }
 const propose = after((call) => call.propose('count'))
 const reading = { summary: 'test', effect: 'read', access: admin } as const
-const common = { ...reading, effect: 'write', touches: () => [{ space: 'tally', prefix: '' }] } as const
+/** They declare no keys, so that all can wait at the gate at once. */
+const common = { ...reading, effect: 'write', touches: () => [] } as const
 
 const tally = definePlugin({
   name: 'tally',
@@ -119,11 +120,12 @@ describe('an operation of a plugin', () => {
 
   for (const loss of LOSSES) {
     test(`neither writes nor answers once its token is ${loss.name}`, async (t) => {
-      const cluster = await simulated(t, { nodes: 1, config })
+      const cluster = await simulated(t, { config })
       const { db } = cluster.node('n1')
       await db.tokens.create({ name: 'owner', roles: ['admin'] })
       await db.plugin(tally).own()
-      const { token, lose } = await loss.issue(db, 1)
+      // On the same `db`, the loss would wait for the earlier calls with the token.
+      const { token, lose } = await loss.issue(cluster.node('n2').db, 1)
       const open = Promise.withResolvers<void>()
       gate = open.promise
       const names = ['tallyCount', 'tallyPut', 'tallyDelete', 'tallyTxn', 'tallyRead', 'tallyScan']
