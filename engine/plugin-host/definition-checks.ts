@@ -18,11 +18,18 @@ export function checkFields(
   }
 }
 
-export const invalid = (plugin: string, field: string, value: unknown, expected: string): ConcordError =>
+export const invalid = (
+  plugin: string,
+  field: string,
+  value: unknown,
+  expected: string,
+  hint = '',
+): ConcordError =>
   invalidArgument(field, value, expected, {
     code: 'PLUGIN_INVALID',
     prefix: `plugin "${plugin}"`,
     details: { plugin, field, expected },
+    hint,
   })
 
 export function isNonArrayObject(value: unknown): value is Record<string, unknown> {
