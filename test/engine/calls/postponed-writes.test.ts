@@ -3,16 +3,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { PendingWrite } from '../../../engine/calls/write/lane.ts'
-import { PostponedWrites } from '../../../engine/calls/write/postponed-writes.ts'
-import { ManualClock } from '../../support/clock.ts'
+import { type PendingWrite, PostponedWrites } from '../../../engine/calls/write/postponed-writes.ts'
 import { rejection } from '../../support/outcome.ts'
 
 /** A store that serves many callers, and whose calls have no deadline. */
-const origin = { log: { within: (work: unknown) => work }, clock: new ManualClock() } as never
+const origin = { log: { within: (work: unknown) => work } } as never
 const writeOf = (token: string, keys: string[]): PendingWrite => ({
   call: { options: { token } } as never,
-  touches: () => keys,
+  holds: () => keys,
+  follows: () => keys,
 })
 
 function world(limitBytes = 1024 * 1024) {
@@ -41,13 +40,13 @@ test('a write waits only for earlier writes of the same token to the same keys',
   ]
   assert.deepEqual(gone, ['another key', 'another token'])
   assert.deepEqual(
-    [arrivals.isTurnOf(origin, writeOf('a', ['x', 'm'])), arrivals.isTurnOf(origin, writeOf('b', ['k']))],
-    [false, true],
+    [arrivals.mustWait(origin, writeOf('a', ['x', 'm'])), arrivals.mustWait(origin, writeOf('b', ['k']))],
+    [true, false],
   )
   first.resolve('first')
   await Promise.all(calls)
   assert.deepEqual(gone.slice(2), ['first', 'second', 'third'])
-  assert.ok(arrivals.isTurnOf(origin, writeOf('a', ['l'])))
+  assert.ok(!arrivals.mustWait(origin, writeOf('a', ['l'])))
 })
 
 test('a refused write makes room for those behind it, and the bytes of waiting writes are bounded', async () => {

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { type OperationCall, definePlugin } from '../../../engine/plugin.ts'
-import type { Store } from '../../../runtime/index.ts'
+import type { Concord, Store } from '../../../runtime/index.ts'
 import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts'
 import { slowTap } from '../../support/slow-tap.ts'
 import { call, declared, pluginOf } from '../plugin-host/surfaces.ts'
@@ -13,16 +13,17 @@ const RULE = { limit: 5, window: 600 }
 const writing = (more: object, run: (call: OperationCall) => unknown) =>
   declared({ effect: 'write', run, ...more })
 const sample = pluginOf({
-  pipelined: writing({ order: 'pipelined' }, ({ space }) => space.put('own', 1)),
-  undeclared: writing({}, ({ store }) => store.get('k')),
+  pipelined: writing({ touches: 'all', order: 'pipelined' }, ({ space }) => space.put('own', 1)),
+  afterWrites: writing({ touches: () => [], order: 'afterWrites' }, ({ space }) => space.put('own', 1)),
+  everything: writing({ touches: 'all' }, ({ store }) => store.get('k')),
   tapped: writing({ touches: () => [{ key: 'k' }] }, async ({ store }) => store.put('k', 'wait 3000')),
 })
 
-/** @param inTap awaited by a tap for each put of the value `tapped`. It gets the plugin's store and the application's. */
+/** @param inTap awaited by a tap for each put of the value `tapped`. It gets the plugin's store. */
 async function start(
   t: TestContext,
-  inTap?: (own: Store, db: Store) => Promise<unknown>,
-): Promise<{ cluster: TestCluster; db: Store }> {
+  inTap?: (own: Store) => Promise<unknown>,
+): Promise<{ cluster: TestCluster; db: Concord }> {
   const calling = definePlugin({
     name: 'calling',
     version: '1.0.0',
@@ -30,9 +31,10 @@ async function start(
     setup({ hooks, store }) {
       hooks.write.tap(({ writes: [write] }) =>
         write?.op === 'put' && write.value === 'tapped'
-          ? Promise.resolve().then(async () => void (await inTap!(store, db)))
+          ? Promise.resolve().then(async () => void (await inTap!(store)))
           : undefined,
       )
+      return store
     },
   })
   const plugins = {
@@ -48,7 +50,7 @@ async function start(
     config: { use: [slowTap, calling, sample], plugins },
   })
   t.after(() => cluster.close())
-  const db: Store = (await cluster.leader()).db
+  const { db } = await cluster.leader()
   await Promise.all([db.publish('c', 0), db.limit('first', RULE)])
   return { cluster, db }
 }
@@ -92,21 +94,27 @@ test('a command of a slice waits for a write to the key of its guard', async (t)
   ])
 })
 
-test('a tap that never answers delays messages, and writes behind an operation, for only a second', async (t) => {
+test('a tap that never answers delays messages and calls on its key until its write fails, and no others', async (t) => {
   const { cluster, db } = await start(t, () => new Promise(() => undefined))
   const stuck = assert.rejects(db.put('k', 'tapped', { timeoutMs: 4000 }), {
     code: 'TIMEOUT',
     outcome: 'not-applied',
   })
   const next = db.put('k', 'next')
-  const messageMs = await timeOf(cluster, db.publish('c', 1))
-  assert.ok(messageMs >= 1000 && messageMs < 1200, `${messageMs} ms`)
-  const [put, message] = await Promise.all([db.put('other', 'wait 50'), db.publish('c', 2)])
-  assert.ok(put.revision < message.revision)
+  const message = db.publish('c', 1)
   const removal = db.deleteWhere({ prefix: 'k' })
-  assert.ok((await timeOf(cluster, db.put('other', 1))) < 1500)
-  await Promise.all([stuck, next])
+  assert.ok((await timeOf(cluster, db.put('other', 1))) < 20)
+  await stuck
+  assert.ok((await next).revision < (await message).revision)
   assert.equal((await removal).deleted, 1)
+})
+
+test('a message that cannot follow a write in a tap by its deadline is not sent', async (t) => {
+  const { db } = await start(t)
+  const put = db.put('k', 'wait 3000')
+  const message = call(db, 'pubsub.publish', { channel: 'c', message: 1, timeoutMs: 2000 })
+  await assert.rejects(message, { code: 'TIMEOUT' })
+  assert.equal((await put).revision, (await db.put('other', 1)).revision - 1)
 })
 
 test('a tap writes and publishes through the store of its plugin without a delay', async (t) => {
@@ -114,10 +122,30 @@ test('a tap writes and publishes through the store of its plugin without a delay
   assert.ok((await timeOf(cluster, db.put('k', 'tapped'))) < 100)
 })
 
-test('a tap may publish through the store whose write waits for it', async (t) => {
-  const { db } = await start(t, (_, store) => store.publish('c', 1))
-  await Promise.all([db.put('k', 'tapped'), db.publish('c', 2)])
-  assert.equal(await db.get('k'), 'tapped')
+test("a tap may use its plugin's store while a message, an operation and a release wait for it", async (t) => {
+  const { cluster, db } = await start(t, async (own) => {
+    await own.put('u/own', { n: 1 })
+    await own.putIf('u/own', { n: 2 }, { expected: { n: 1 } })
+    await own.deleteWhere({ prefix: 'u/' })
+    await (await own.lock('own')).release()
+  })
+  await db.indexes.create({ name: 'n', prefix: 'u/', path: 'n', unique: true })
+  const lock = await db.lock('l')
+  const calls = [
+    db.put('u/k', 'tapped'),
+    db.publish('c', 2),
+    db.deleteWhere({ prefix: 'u/' }),
+    lock.release(),
+  ]
+  assert.ok((await timeOf(cluster, Promise.all(calls))) < 100)
+})
+
+test("a tap may use its plugin's store for a write that came through that store", async (t) => {
+  const { cluster, db } = await start(t, (own) =>
+    Promise.all([own.put('u/own', { n: 1 }), own.publish('c', 1)]),
+  )
+  await db.indexes.create({ name: 'n', prefix: 'u/', path: 'n', unique: true })
+  assert.ok((await timeOf(cluster, (db.plugin('calling' as never) as Store).put('u/k', 'tapped'))) < 100)
 })
 
 test('an operation that reads first waits for no unrelated write in a tap', async (t) => {
@@ -129,33 +157,43 @@ test('an operation that reads first waits for no unrelated write in a tap', asyn
   await Promise.all(earlier)
 })
 
-test('an operation whose own write is in a tap delays unrelated writes for only a second', async (t) => {
+test('an operation whose own write is in a tap delays no unrelated write', async (t) => {
   const { cluster, db } = await start(t)
   const earlier = [call(db, 'tapped'), db.put('k', 'last')]
-  assert.ok((await timeOf(cluster, db.put('other', 1))) < 1200)
+  assert.ok((await timeOf(cluster, db.put('other', 1))) < 20)
   await Promise.all(earlier)
   assert.equal(await db.get('k'), 'last')
 })
 
-test('an undeclared operation sees a write in a tap, and delays other writes for only a second', async (t) => {
-  const { cluster, db } = await start(t)
-  const earlier = Promise.all([db.put('k', 'wait 3000'), call(db, 'undeclared')])
-  assert.ok((await timeOf(cluster, db.put('other', 1))) < 1200)
-  assert.equal((await earlier)[1], 'wait 3000')
+test('an operation on all keys sees a write in a tap, and not a later one', async (t) => {
+  const { db } = await start(t)
+  const [, seen] = await Promise.all([db.put('k', 'wait 3000'), call(db, 'everything'), db.put('k', 'last')])
+  assert.equal(seen, 'wait 3000')
 })
 
-test('a pipelined operation without touches follows a write in a tap, but waits for only a second', async (t) => {
-  const { cluster, db } = await start(t)
+test('a pipelined operation on all keys follows a write in a tap, and later writes follow it', async (t) => {
+  const { db } = await start(t)
   await call(db, 'pipelined')
-  const [put, own] = await Promise.all([db.put('k', 'wait 50'), call(db, 'pipelined')])
-  assert.ok(put.revision < Object(own).revision)
-  const earlier = [db.put('k', 'wait 3000'), call(db, 'pipelined'), db.put('k', 'last')]
-  assert.ok((await timeOf(cluster, db.put('other', 1))) < 1200)
-  await Promise.all(earlier)
-  assert.equal(await db.get('k'), 'last')
+  const [put, own, later] = await Promise.all([
+    db.put('k', 'wait 3000'),
+    call(db, 'pipelined'),
+    db.put('other', 1),
+  ])
+  assert.ok(put.revision < Object(own).revision && Object(own).revision < later.revision)
 })
 
-test('an operation without declared keys that times out behind a tap does not hold up later calls', async (t) => {
+test('an operation with afterWrites follows a write in a tap, and unrelated writes pass both', async (t) => {
+  const { db } = await start(t)
+  await call(db, 'afterWrites')
+  const [put, own, later] = await Promise.all([
+    db.put('k', 'wait 3000'),
+    call(db, 'afterWrites'),
+    db.put('other', 1),
+  ])
+  assert.ok(later.revision < put.revision && put.revision < Object(own).revision)
+})
+
+test('an operation on all keys that times out behind a tap does not hold up later calls', async (t) => {
   const tapEnd = Promise.withResolvers<void>()
   const { db } = await start(t, () => tapEnd.promise)
   const tapped = db.txn({

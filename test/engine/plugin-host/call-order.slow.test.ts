@@ -17,7 +17,7 @@ import { all, call, declared, nodeWith, pluginOf } from './surfaces.ts'
 
 const RULE = { limit: 1000, window: 600 }
 const writing = (run: (call: OperationCall) => unknown, more?: object) =>
-  declared({ effect: 'write', run, ...more })
+  declared({ effect: 'write', touches: 'all', run, ...more })
 
 /** Ends the call of `trial` that is running. */
 let endTrial: (() => void) | undefined
@@ -116,7 +116,7 @@ for (const [name, openIn] of Object.entries(KINDS)) {
       assert.equal((await earlier)[2], 1)
     })
 
-    test('the first call of a method is not overtaken while its code loads', async (t) => {
+    test('the first call of a method is not overtaken', async (t) => {
       const db = await opened(t)
       const value = { n: 1 }
       const calls = [db.limit('k', RULE), db.limits.reset({ key: 'k' }), db.put('k', value)] as const
@@ -167,11 +167,6 @@ describe('an operation that waits', () => {
     return { node, data: join(dir, 'data'), begun: begun.promise, end: gate.resolve }
   }
 
-  test('loses its place, because it may wait for a later write', async (t) => {
-    const { node, end } = await waiting(t)
-    await Promise.all([call(node, 'wait'), node.put('k', 1).then(() => end())])
-  })
-
   test('holds up no other client, and no read', async (t) => {
     stopSystemClock(t)
     const { node, data, begun, end } = await waiting(t)
@@ -208,39 +203,26 @@ describe('an operation that waits', () => {
   })
 })
 
-test('overlapping calls of a slow operation take turns for a second in all, and again once they have ended', async (t) => {
-  const slow = writing(async ({ store }) => {
-    await store.increment('begun')
-    await setTimeout(40)
-    await store.put('last', 'operation')
-  })
-  const db = await nodeWith(t, { slow })
-  // In turns they would exceed the default deadline.
-  await Promise.all([...Array.from({ length: 200 }, () => call(db, 'slow')), db.put('k', 1)])
-  assert.equal(await db.get('begun'), 200)
-  await Promise.all([call(db, 'slow'), db.put('last', 'put')])
-  assert.equal(await db.get('last'), 'put')
-})
-
-test('an operation that writes through the store of its caller ends, at once if it is pipelined', async (t) => {
+test("an operation that awaits a write of its keys through its caller's store fails, unless it is pipelined", async (t) => {
   const clock = stopSystemClock(t)
   const run = async () => {
     await db.get('k')
-    await db.increment('k')
+    await db.increment('k', { timeoutMs: 50 })
   }
   const db: Store = await nodeWith(t, {
     outer: writing(run),
     pipelined: writing(run, { order: 'pipelined' }),
   })
-  const first = call(db, 'outer')
-  while ((await db.get('k', { consistency: 'strong' })) === undefined) await clock.advance(50)
-  await first
-  // The clock stands still, so this call cannot lose its turn.
+  let error: { readonly code?: string } | undefined
+  void rejection(call(db, 'outer')).then((reason) => (error = reason))
+  while ((await db.get('k', { consistency: 'strong' })) === undefined && error === undefined)
+    await clock.advance(50)
+  assert.equal(error?.code, 'TIMEOUT')
   await call(db, 'pipelined')
-  assert.equal(await db.get('k'), 2)
+  assert.equal(await db.get('k'), 1)
 })
 
-test('the node logs once which operation has delayed writes, or has used more than it declares', async (t) => {
+test('the node logs once which operation has used more than it declares', async (t) => {
   const lines: string[] = []
   const logger = pino({ level: 'warn' }, { write: (line) => void lines.push(JSON.parse(line).msg) })
   const single = writing(({ store }) => store.put('n', 1), { order: 'pipelined' })
@@ -252,18 +234,28 @@ test('the node logs once which operation has delayed writes, or has used more th
   await call(db, 'twice')
   for (const name of ['single', 'right', 'double', 'double', 'wrong', 'wrong', 'unread'])
     await Promise.all([call(db, name), db.put('k', 1)])
-  assert.equal(lines.length, 3)
-  assert.match(lines[2]!, /^unread has used a key/)
-  assert.match(lines[0]!, /^double has delayed other writes.* Add "touches: /)
-  assert.match(lines[1]!, /^wrong has used a key that its "touches" does not list/)
+  assert.equal(lines.length, 2)
+  assert.match(lines[0]!, /^wrong has used a key that its "touches" does not list/)
+  assert.match(lines[1]!, /^unread has used a key/)
+})
+
+test('an operation that writes is refused without touches, and the error shows the lines to choose from', () => {
+  const input = { count: { type: 'integer' }, name: { type: 'string' } }
+  const define = (more: object) =>
+    pluginOf({ bad: { summary: 's', access: 'public', effect: 'write', input, run() {}, ...more } })
+  assert.throws(() => define({}), {
+    code: 'PLUGIN_INVALID',
+    message:
+      /bad\.touches.*\[\{ key: input\.name \}\].*space: 'sample'.*touches: 'all'.*timeoutMs.*stream: true/s,
+  })
+  for (const more of [{ touches: 'all' }, { timeoutMs: 60_000 }, { stream: true }, { passes: 'all' }])
+    define(more)
 })
 
 test('an invalid declaration names its field, and holds up no write', async (t) => {
-  assert.throws(() => pluginOf({ bad: writing(() => 1, { touches: [] }) }), /bad\.touches.*a function/)
-  assert.throws(
-    () => pluginOf({ bad: writing(() => 1, { touches: () => [], order: 'grouped' }) }),
-    /bad\.order/,
-  )
+  assert.throws(() => pluginOf({ bad: writing(() => 1, { touches: [] }) }), /bad\.touches.*Add one of/)
+  for (const order of ['exclusive', () => 'pipelined'])
+    assert.throws(() => pluginOf({ bad: writing(() => 1, { order }) }), /bad\.order.*pipelined/)
   assert.throws(
     () => pluginOf({ bad: writing(() => 1, { touches: () => [], timeoutMs: 9000 }) }),
     /bad\.touches.*timeoutMs/,
@@ -320,7 +312,10 @@ test('the writes that wait for an operation have a bound', async (t) => {
 })
 
 test('limits, locks and pipelined operations share entries of the log with the puts between them', async (t) => {
-  const add = writing(({ store }) => store.increment('n'), { order: 'pipelined' })
+  const add = writing(({ store }) => store.increment('n'), {
+    order: 'pipelined',
+    touches: () => [{ key: 'n' }],
+  })
   const db = await nodeWith(t, { add }, { plugins: { coordination: true } })
   const round = (at: number): Promise<unknown>[] => [
     db.limit('k', RULE),
@@ -352,7 +347,7 @@ test('two clients that delete the same prefixes in opposite order do not wait fo
   assert.deepEqual(await all(one.entries()), [])
 })
 
-test('an undeclared operation counts alike in every form of its function, whose text is never read', async (t) => {
+test('an operation on all keys counts alike in every form of its function, whose text is never read', async (t) => {
   type Counting = OperationCall<(key: string) => number>
   const forms = {
     plain: ({ space, service }: Counting) => space.put('plain', service('plain')),
@@ -373,28 +368,18 @@ test('an undeclared operation counts alike in every form of its function, whose 
   for (const { mock } of texts) assert.equal(mock.callCount(), 0)
 })
 
-test("a client's burst of an undeclared operation takes turns for a second, not for one in each window", async (t) => {
-  const clock = stopSystemClock(t)
-  const firstEnd = Promise.withResolvers<void>()
-  let begun = 0
-  const add = writing(({ store }) => (begun++ === 0 ? firstEnd.promise : store.increment('n')))
-  const use = [pluginOf({ ...operations, add })]
+test("a client's burst of an operation keeps its order beyond the client's window", async (t) => {
+  stopSystemClock(t)
+  const add = writing(async ({ store }) => store.put('n', ((await store.get<number>('n')) ?? 0) + 1), {
+    touches: () => [{ key: 'n' }],
+  })
+  const use = [pluginOf({ add })]
   const dir = await temporary(t)
-  const node = await fileNode(t, dir, { use, plugins: { sample: true } } as Config)
+  await fileNode(t, dir, { use, plugins: { sample: true } } as Config)
   const db = await connect(join(dir, 'data'), { use })
   atEnd(t, () => db.close())
-  const calls = Array.from({ length: 5000 }, () => call(db, 'add'))
-  // Its answer shows that the node has the first window.
-  await db.get('n')
-  while (begun < 2) {
-    await node.get('n', { consistency: 'strong' })
-    await clock.advance(50)
-  }
-  firstEnd.resolve()
-  await Promise.all(calls)
-  const entries = (await node.status()).stateHash.index
-  assert.ok(entries < 1000, `${entries} entries`)
-  // Later calls are ordered again.
-  await Promise.all([call(db, 'add'), call(db, 'double'), call(db, 'add')])
-  assert.equal(await db.get('n'), 10_001)
+  await Promise.all(
+    Array.from({ length: 1500 }, (_, n) => (n % 50 === 0 ? call(db, 'add') : db.increment('n'))),
+  )
+  assert.equal(await db.get('n'), 1500)
 })

@@ -41,8 +41,7 @@ export const CALLS: Readonly<Record<string, RandomCall>> = {
   'indexes.create': (db, s) => db.indexes.create({ name: s.name(), prefix: s.prefix, path: 'n' }),
   'indexes.create unique': (db, s) =>
     db.indexes.create({ name: s.id, prefix: s.prefix, path: 'n', unique: true }),
-  // It does not drop the unique index, because it overlaps no key.
-  'indexes.drop': (db, s) => db.indexes.drop({ name: s.name() }),
+  'indexes.drop': (db, s) => db.indexes.drop({ name: s.pick([s.name(), s.id]) }),
   'indexes.rebuild': (db, s) => db.indexes.rebuild({ name: s.name() }),
 
   // Later writes may pass a batch of messages, so these have no guard or token that such a write could end.
@@ -102,7 +101,7 @@ export const CALLS: Readonly<Record<string, RandomCall>> = {
 }
 
 /**
- * The writes that are not generated, by the name of the case that exempts them. docs/internals/rare-cases.md marks each
+ * The writes that are not generated, by the name of the case that exempts them. docs/clients.md marks each
  * case with a comment, such as `<!-- case: renewals -->`.
  */
 export const EXCEPTIONS: Readonly<Record<string, readonly string[]>> = {

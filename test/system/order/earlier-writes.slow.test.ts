@@ -93,7 +93,8 @@ const holding = (during: (store: Store) => Promise<unknown>): Config =>
         apiVersion: 1,
         operations: {
           'holding.pass': {
-            summary: 'Declares no keys.',
+            summary: 'Declares all keys.',
+            touches: 'all',
             access: 'store',
             effect: 'write',
             run: async () => 0,
@@ -142,10 +143,10 @@ test('a transaction function does not wait for a write that was made after its c
   await Promise.all([...earlier, later])
 })
 
-test('a hook may await a transaction, even behind an operation that waits for the hook', async (t) => {
+test("a hook may await a transaction of its plugin's store, even behind an operation that waits for the hook", async (t) => {
   const { promise, resolve } = Promise.withResolvers<void>()
-  const config = holding(() => promise.then(() => db.txn((tx) => tx.increment('count'))))
-  const db: Store = await fileNode(t, await temporary(t), config)
+  const config = holding((store) => promise.then(() => store.txn((tx) => tx.increment('count'))))
+  const db = await fileNode(t, await temporary(t), config)
   const calls = [db.put('k', 'held'), callByName(db, 'holding.pass', [{}])]
   resolve()
   await Promise.all(calls)
@@ -168,6 +169,7 @@ test("reads see earlier writes on a plugin's store, and on the store of an opera
     operations: {
       'checking.run': {
         summary: 'Checks its store.',
+        touches: 'all',
         access: 'store',
         effect: 'write',
         run: ({ store }) => checkPairs(store, writes),

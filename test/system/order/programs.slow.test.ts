@@ -134,6 +134,6 @@ test('every built-in write is generated, or is an exception that the manual list
     [...generated, ...Object.values(EXCEPTIONS).flat(), ...READING_METHODS].sort(),
     declared.sort(),
   )
-  const page = readFileSync(new URL('../../../docs/internals/rare-cases.md', import.meta.url), 'utf8')
+  const page = readFileSync(new URL('../../../docs/clients.md', import.meta.url), 'utf8')
   for (const name of Object.keys(EXCEPTIONS)) assert.ok(page.includes(`<!-- case: ${name} -->`), name)
 })
