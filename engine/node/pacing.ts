@@ -15,7 +15,7 @@
  * snapshot. A delay takes at most half of the call's time limit.
  */
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
-import type { Deadline } from '../../core/base/time.ts'
+import type { Deadline, Timer } from '../../core/base/time.ts'
 import type { NodeState } from './node-state.ts'
 import { STUCK_MS } from './snapshots.ts'
 
@@ -31,6 +31,8 @@ const DOUBLINGS = 20
 const DEADLINE_SHARE = 0.5
 /** If the expected delay is shorter, the answer is not delayed, because timers are not more exact. */
 const MIN_DELAY_MS = 1
+/** How often a delayed answer looks whether the lag has fallen. */
+const RECHECK_MS = 50
 /** How long the lag that a leader has reported applies. */
 const LEADER_LAG_MS = 5000
 
@@ -110,18 +112,21 @@ export class Pacing {
     const node = this.#node
     const startedMs = node.nowMs()
     const result = await answer
-    const nowMs = node.nowMs()
-    if (nowMs >= this.#leaderLagUntilMs) this.#leaderLag = 0
-    const lag = Math.max(this.ownLag, this.#leaderLag)
-    const delayMs = Math.min(delayMsOf(bytes, lag), (deadlineMs - startedMs) * DEADLINE_SHARE, STUCK_MS)
-    const leftMs = startedMs + delayMs - nowMs
-    if (leftMs > 0 && node.commandRefusal === undefined && signal?.aborted !== true)
+    let delayMs = Math.min((deadlineMs - startedMs) * DEADLINE_SHARE, STUCK_MS)
+    // A lag that falls shortens the delay. The history's queue, for example, may be full now and empty 20 ms later.
+    const leftMs = (): number => {
+      const nowMs = node.nowMs()
+      if (nowMs >= this.#leaderLagUntilMs) this.#leaderLag = 0
+      delayMs = Math.min(delayMs, delayMsOf(bytes, Math.max(this.ownLag, this.#leaderLag)))
+      return startedMs + delayMs - nowMs
+    }
+    if (leftMs() > 0 && node.commandRefusal === undefined && signal?.aborted !== true)
       await this.#wait(leftMs, signal)
     return result
   }
 
-  /** Waits for `delayMs`. An abort ends the wait without an error, because the command has already been applied. */
-  #wait(delayMs: number, signal: AbortSignal | undefined): Promise<void> {
+  /** Waits until no time is left. An abort ends the wait without an error, because the command has been applied. */
+  #wait(leftMs: () => number, signal: AbortSignal | undefined): Promise<void> {
     const { clock } = this.#node.ports
     return new Promise((resolve) => {
       const end = (): void => {
@@ -130,7 +135,12 @@ export class Pacing {
         removeAbortListener(signal, end)
         resolve()
       }
-      const timer = clock.after(delayMs, end, { keepAlive: true })
+      const startTimer = (): Timer => {
+        const waitMs = Math.max(0, leftMs())
+        if (waitMs <= RECHECK_MS) return clock.after(waitMs, end, { keepAlive: true })
+        return clock.after(RECHECK_MS, () => (timer = startTimer()), { keepAlive: true })
+      }
+      let timer = startTimer()
       this.#delayed.add(end)
       addAbortListener(signal, end)
     })

@@ -38,8 +38,8 @@ test('a caller that overwrites much data is slowed down, so that the running sna
   assert.deepEqual(overwritten, { value: true })
 })
 
-// The change log holds 128 MiB for its disk, and then gives up the whole history.
-test('a caller at full speed is slowed down while the disk of the change log stalls, so that no change is lost', async () => {
+/** A node whose change log writes nothing until `disk` is resolved. */
+async function withStalledHistory() {
   const clock = new HeldClock()
   const store = openMemoryStorage().changes
   const disk = Promise.withResolvers<void>()
@@ -48,6 +48,12 @@ test('a caller at full speed is slowed down while the disk of the change log sta
   const changeLog = new NodeChangeLog({ retainBytes: 2 ** 30 }, { clock, store })
   await changeLog.recover({ machine: createMachine(), snapshot: { index: 0, term: 0 }, entries: [] })
   const { db, log } = await heldNode({ snapshotLogBytes: 2 ** 30 }, 1, clock, undefined, changeLog)
+  return { clock, disk, changeLog, db, log }
+}
+
+// The change log holds 128 MiB for its disk, and then gives up the whole history.
+test('a caller at full speed is slowed down while the disk of the change log stalls, so that no change is lost', async () => {
+  const { clock, disk, changeLog, db, log } = await withStalledHistory()
   const value = new Uint8Array(1_000_000)
   const writeAll = async (): Promise<boolean> => {
     for (let n = 0; n < 80; n++) {
@@ -62,6 +68,23 @@ test('a caller at full speed is slowed down while the disk of the change log sta
   await clock.advance(10_000)
   assert.deepEqual(written, { value: true })
   assert.partialDeepStrictEqual(changeLog.range, { oldest: 0, newest: 80 })
+})
+
+test('a caller that was slowed down goes on as soon as the change log has caught up', async (t) => {
+  t.mock.method(process, 'constrainedMemory', () => 256 * MIB)
+  const { clock, disk, db } = await withStalledHistory()
+  const batch = [1, 2, 3, 4, 5, 6].map((at) => ({ key: `k/${at}`, value: new Uint8Array(1_000_000) }))
+  const written = outcome(
+    db
+      .putMany(batch)
+      .then(() => db.putMany(batch))
+      .then(() => true),
+  )
+  await clock.advance(500)
+  assert.deepEqual(written, {})
+  disk.resolve()
+  await clock.advance(100)
+  assert.deepEqual(written, { value: true })
 })
 
 test('a client that awaits each batch loads many times the limit of the log into files', async (t) => {
