@@ -29,6 +29,8 @@ const FULL_MIB = {
   requests: 32,
   /** The running writes of all clients. This is less than `writes`, so that further ones wait and are not refused. */
   clientWrites: 48,
+  /** The unanswered writes of one client. The two queues above hold those of ten clients. */
+  writeWindow: 8,
   /** Values that wait to be compressed. */
   compression: 32,
   /** `snapshot.logBytes` of a member without a disk, whose log is in memory. */

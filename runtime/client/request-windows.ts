@@ -9,7 +9,7 @@
 import { type NodeHello, offeredFor, usesIteratorOrLocks } from '../protocol/messages.ts'
 import type { Outbox } from '../protocol/outbox.ts'
 import { type ClientRequest, lostConnection } from './request.ts'
-import { SendWindow, type Unsent } from './send-window.ts'
+import { SendWindow, type Unsent, WINDOW_BYTES } from './send-window.ts'
 
 export class RequestWindows {
   readonly #reads: SendWindow
@@ -47,6 +47,15 @@ export class RequestWindows {
     if (passes === 'all' || (passes === 'reads' && this.#writes.size === 0)) return this.#urgent
     if (isWrite || head.followsWrites === true) return this.#writes
     return usesIteratorOrLocks(head.method) || offered?.isResumable === true ? undefined : this.#reads
+  }
+
+  /**
+   * Returns how much a sent frame counts in its window. If the node has little memory, the frame of a write counts
+   * several times. The window then holds fewer large writes, but nearly as many small ones.
+   */
+  countedBytes(frameBytes: number, window: SendWindow | undefined, hello: NodeHello): number {
+    if (window !== this.#writes) return frameBytes
+    return Math.ceil(frameBytes * (WINDOW_BYTES / (hello.writeWindowBytes ?? WINDOW_BYTES)))
   }
 
   /**
