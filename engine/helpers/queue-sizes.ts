@@ -44,8 +44,11 @@ export function availableBytes(): number {
   return Math.min(totalmem(), constrained)
 }
 
+/** The bytes that all queues share in a process with this much memory. */
+export const budgetOfQueues = (memoryBytes: number): number =>
+  Math.min(Math.max(memoryBytes * BUDGET.share, BUDGET.leastBytes), BUDGET.mostBytes)
+
 /** Returns the size of a queue in bytes. It asks the operating system, so keep the result. */
 export function sizeOfQueue(queue: keyof typeof FULL_MIB, memoryBytes: number = availableBytes()): number {
-  const budgetBytes = Math.min(Math.max(memoryBytes * BUDGET.share, BUDGET.leastBytes), BUDGET.mostBytes)
-  return Math.floor(FULL_MIB[queue] * MiB * (budgetBytes / BUDGET.mostBytes))
+  return Math.floor(FULL_MIB[queue] * MiB * (budgetOfQueues(memoryBytes) / BUDGET.mostBytes))
 }

@@ -162,9 +162,11 @@ function checkQuota({ members }: Running): Advice[] {
   const limits = members.flatMap(({ name, state }) => (state?.memory ? { name, ...state.memory } : []))
   if (limits.length === 0) return []
   // `capacityBytes` is what the member's container or machine can hold, but it is never less than the quota. So the two
-  // are equal both for the default quota of `concord start`, and for a quota that is too large. Both cases
-  // get the same advice.
-  const unlimited = limits.filter(({ quotaBytes, capacityBytes }) => quotaBytes >= capacityBytes)
+  // are equal for a quota that is too large. A default quota is above half of it only with `concord start`.
+  const unlimited = limits.filter(({ quotaBytes, capacityBytes, undividedQuotaBytes }) => {
+    const isDefault = undividedQuotaBytes !== undefined
+    return isDefault ? quotaBytes > capacityBytes / 2 : quotaBytes >= capacityBytes
+  })
   const quota = `${Math.floor(Math.min(...limits.map(({ quotaBytes }) => quotaBytes)) / MiB)} MiB`
   const names = [...new Set(unlimited.map(({ name }) => name))].join(', ')
   return [

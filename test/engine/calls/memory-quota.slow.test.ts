@@ -279,9 +279,9 @@ test('the default quotas follow the container and the heap', () => {
     Object.values(memoryLimits(given, { availableBytes: available * MiB, heapBytes: heap * MiB })).map(
       (bytes: number) => Math.round(bytes / MiB),
     )
-  assert.deepEqual(inMiB(config, 2200, 1000), [1600, 768, 1600])
-  assert.deepEqual(inMiB(config, 128, 16), [32, 4, 32], 'a tiny process still takes data')
-  assert.deepEqual(inMiB({ ...config, storage: 'memory' }, 2450, 1000), [1000, 768, 1000])
+  assert.deepEqual(inMiB(config, 2200, 1000), [1395, 768, 1600, 1600])
+  assert.deepEqual(inMiB(config, 128, 16), [18, 4, 32, 32], 'a tiny process still takes data')
+  assert.deepEqual(inMiB({ ...config, storage: 'memory' }, 2450, 1000), [886, 768, 1000, 1000])
   assert.deepEqual(inMiB({ ...config, ownsProcess: false }, 2200, 1000), [720, 768, 1600, 1600])
   const configured = { ...config, limits: { ...config.limits, memoryBytes: 100 * MiB } }
   assert.deepEqual(inMiB(configured, 2200, 1000), [100, 768, 1600])

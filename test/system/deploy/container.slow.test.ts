@@ -1,26 +1,28 @@
 // A node stays inside a container of 256 MiB, while it runs and when it starts after a crash.
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import type { Config } from '../../../runtime/index.ts'
-import { runInContainer } from '../../support/container.ts'
-import { temporary } from '../../support/node.ts'
+import { type Config, connect } from '../../../runtime/index.ts'
+import { runInContainer, startInContainer } from '../../support/container.ts'
+import { atEnd, temporary } from '../../support/node.ts'
 
 const LIMIT_MIB = 256
 
+const usualConfig = (dir: string): Config => ({
+  storage: { dir: join(dir, 'data'), fsync: 'never' },
+  plugins: {
+    http: { port: 0 },
+    'event-stream': true,
+    query: true,
+    coordination: true,
+    cache: true,
+    backup: { dir: join(dir, 'backups') },
+  },
+})
+
 test('a node with the usual plugins fills up, is killed, and starts again within 256 MiB', async (t) => {
-  const dir = await temporary(t)
-  const config: Config = {
-    storage: { dir: join(dir, 'data'), fsync: 'never' },
-    plugins: {
-      http: { port: 0 },
-      'event-stream': true,
-      query: true,
-      coordination: true,
-      cache: true,
-      backup: { dir: join(dir, 'backups') },
-    },
-  }
+  const config = usualConfig(await temporary(t))
   const work = `
     void (async () => { for await (const _ of db.watch({ prefix: 'files/' })); })().catch(() => {})
     await overwrite(240, 240, 100_000)
@@ -57,7 +59,7 @@ test('a backup succeeds in 256 MiB while callers overwrite more than it may keep
   const dir = await temporary(t)
   const config: Config = {
     storage: { dir: join(dir, 'data'), fsync: 'never' },
-    // The quota of `concord start`.
+    // Twice the old values that a backup may keep.
     limits: { memoryBytes: 64 * 2 ** 20 },
     // No snapshot runs, which would slow down the callers too.
     snapshot: { logBytes: 2 ** 30 },
@@ -74,3 +76,29 @@ test('a backup succeeds in 256 MiB while callers overwrite more than it may keep
     await Promise.all([db.backup.create().then(() => (isDone = true)), ...Array.from({ length: 8 }, caller)])`
   assert.equal((await runInContainer(LIMIT_MIB, config, work)).keys, 62)
 })
+
+test(
+  'a full `concord start` stays within 256 MiB while four clients write bursts during a backup',
+  { skip: process.platform !== 'linux' },
+  async (t) => {
+    const dir = await temporary(t)
+    const peakMiB = await startInContainer(t, LIMIT_MIB, dir, { ...usualConfig(dir), timeoutMs: 120_000 })
+    const clients = await Promise.all([1, 2, 3, 4].map(() => connect(join(dir, 'data'))))
+    for (const client of clients) atEnd(t, () => client.close())
+    const db = clients[0]!
+    const value = randomBytes(100_000)
+    const keys = Math.floor((0.97 * (await db.status()).memory.quotaBytes) / value.length)
+    let writes = 0
+    const burst = (client: typeof db, length: number): Promise<unknown>[] =>
+      Array.from({ length }, () =>
+        client
+          .put(`files/${writes++ % keys}`, value)
+          .catch((error) => assert.equal(error.code, 'OVERLOADED')),
+      )
+    await Promise.all(burst(db, keys))
+    await Promise.all([db.backup.create(), ...clients.flatMap((client) => burst(client, 300))])
+    t.diagnostic(`ran within ${peakMiB()} MiB`)
+    assert.equal((await db.status()).keys, keys)
+    assert.ok(peakMiB() <= LIMIT_MIB, `ran within ${peakMiB()} MiB`)
+  },
+)
