@@ -37,7 +37,7 @@ export class Pacer {
   readonly #append: (bytes: Uint8Array) => void
   /** The held frames after `#next`. The key is the frame's `id`, or the object itself if it has none. */
   readonly #waiting = new Fifo<number | HeldFrame, HeldFrame>()
-  /** The frame whose turn has come. Its first parts may have been released. */
+  /** The frame that is being sent. Its first parts may have been released. */
   #next: HeldFrame | undefined
   /** Whether the other side still has to be told that a frame of which it has parts is withdrawn. */
   #owesWithdrawal = false

@@ -12,7 +12,7 @@
  */
 import { reusableAbort } from '../../core/base/abort-listeners.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
-import { AbortError } from '../../core/errors.ts'
+import { AbortError, ConcordError } from '../../core/errors.ts'
 import { ReadMemory } from '../../engine/calls/read-memory.ts'
 import { inMicrotask } from '../../engine/helpers/deferred.ts'
 import type { Message } from '../protocol/frames.ts'
@@ -38,6 +38,9 @@ const MAX_UNREAD_CANCELLATIONS = 8192
 /** Smaller writes do not count against the shared limit on the bytes of writes, because their number is limited. */
 const LARGE_WRITE_BYTES = 1024
 
+const noRoomToWait = (): ConcordError =>
+  new ConcordError('OVERLOADED', 'too many requests of clients wait on this node; make fewer calls at once')
+
 type Queue = RequestQueue<Received>
 
 interface RequestParts extends Omit<AnswerParts, 'onAnswered'> {
@@ -61,7 +64,7 @@ export class ClientRequests {
   /** The highest id that has started, and the last one received that does not pass all others. See `ClosingNotice`. */
   readonly #closingIds = { lastId: 0, lastOrderedId: 0 }
   /**
-   * The requests that were cancelled before they started, since the client last had little to read. They have left their
+   * The requests that were cancelled or refused before they started, since the client last had little to read. They have left their
    * queues, but their failures still take memory, so they need a limit of their own.
    */
   #unreadCancellations = 0
@@ -96,6 +99,8 @@ export class ClientRequests {
     if (!queue.hasWaiting && this.#mayStartFrom(queue)) return this.#start(request, queue)
     // The renewal of a lock need not wait until the client has read its other answers: its own answer overtakes them.
     if (overtakesAll && !queue.isFull && !output.isSocketFull) return this.#start(request, queue)
+    // The session has read on only to find a verdict (see `blocksReading`).
+    if (calls.conditions.awaitsVerdict && !queue.hasRoomToWait(0)) return this.#refuse(id, noRoomToWait())
     if (!isUrgent && isWrite(request.head)) this.#waitingWrites.add(request.id)
     queue.push(request)
     this.#startWaitingIn(queue)
@@ -172,9 +177,13 @@ export class ClientRequests {
     this.#parts.output.withdraw(id)
     this.#waitingWrites.delete(id)
     const wasWaiting = this.#normal.remove(id) || this.#urgent.remove(id)
-    if (!wasWaiting) return
+    if (wasWaiting) this.#refuse(id, new AbortError(GAVE_UP, 'not-applied'))
+  }
+
+  /** Ends a request that has not started. */
+  #refuse(id: number, error: Error): void {
     this.#unreadCancellations++
-    this.#parts.output.sendFailure(id, new AbortError(GAVE_UP, 'not-applied'))
+    this.#parts.output.sendFailure(id, error)
   }
 
   // ------------------------------------------------------------------------------------- backpressure
@@ -198,6 +207,8 @@ export class ClientRequests {
     // A client that does not read its answers gets no more room than that. But on a paced connection, the answers may
     // be waiting for receipts, which the session has to read.
     if (output.blocksRequests && !output.isPaced) return true
+    // The running requests may all be waiting for a verdict, and would then never make room.
+    if (this.#parts.calls.conditions.awaitsVerdict) return false
     if (this.#urgent.hasWaiting && !this.#urgent.hasRoomToWait(unparsedBytes)) return true
     return !this.#mayStartFrom(this.#normal) && !this.#normal.hasRoomToWait(unparsedBytes)
   }

@@ -1,4 +1,4 @@
-// Concurrent callers that change the same keys: each runs about twice, none starves, and no turn is left
+// Concurrent callers that change the same keys: each runs about twice, none starves, and no lock is left
 // behind.
 
 import assert from 'node:assert/strict'
@@ -23,7 +23,7 @@ import { rejection } from '../../support/outcome.ts'
 const add = async (tx: Transaction, key: string): Promise<void> =>
   tx.put(key, ((await tx.get<number>(key)) ?? 0) + 1)
 
-/** Keys for which a transaction has the turn. */
+/** Keys for which a transaction has the lock. */
 const held = (db: Concord): number => (db as OpenNode)[KEY_LOCKS].size
 
 test('500 transactions on one key run at most twice each', async (t) => {
@@ -65,8 +65,8 @@ test('two transactions that read two keys in opposite order both complete, after
   assert.equal(held(db), 0)
 })
 
-test('a call that waits for its turn until the deadline rejects with CONFLICT, and names the key', async (t) => {
-  // With simulated time, or the holder could lose its turn before the others have given up.
+test('a call that waits for its lock until the deadline rejects with CONFLICT, and names the key', async (t) => {
+  // With simulated time, or the holder could lose its lock before the others have given up.
   const cluster = await testCluster({ nodes: 1 })
   t.after(() => cluster.close())
   const { db } = cluster.node('n1')
@@ -93,7 +93,7 @@ test('a call that waits for its turn until the deadline rejects with CONFLICT, a
   assert.equal(held(db), 0)
 })
 
-test('reads, plain writes and read-only transactions do not wait for a turn', async (t) => {
+test('reads, plain writes and read-only transactions do not wait for a lock', async (t) => {
   const db = await memoryNode(t)
   const { end, done } = await holder(db, 'n')
   let isOver = false
@@ -192,7 +192,7 @@ test('with one caller on each node no transaction takes longer than half a secon
   }
 })
 
-test('transactions that take longer than a turn run about three times each', async (t) => {
+test('transactions that take longer than a lock is held run about three times each', async (t) => {
   const clock = stopSystemClock(t)
   const db = await memoryNode(t, { timeoutMs: 60_000 })
   let runs = 0
@@ -210,7 +210,7 @@ test('transactions that take longer than a turn run about three times each', asy
   assert.ok(runs <= 30, `${runs} runs`)
 })
 
-test('a call that waits for its turn while there is no leader rejects with NO_LEADER', async () => {
+test('a call that waits for its lock while there is no leader rejects with NO_LEADER', async () => {
   const t = await testCluster({ seed: 4 })
   try {
     t.crash('n2')
@@ -308,7 +308,7 @@ async function muddle(t: TestContext, seed: number): Promise<void> {
   await Promise.all(Array.from({ length: 200 }, call))
   assert.deepEqual(await db.getMany(KEYS), [...moved.values()], `seed ${seed}`)
   assert.ok(runs <= 200 * 3, `seed ${seed}: ${runs} runs`)
-  assert.equal(held(db), 0, `seed ${seed}: a turn was left behind`)
+  assert.equal(held(db), 0, `seed ${seed}: a lock was left behind`)
 }
 
 test('transfers of which some throw, abort or never end keep the totals, and no caller starves', async (t) => {

@@ -1,4 +1,4 @@
-// Turns at a key: in the order of the calls, without deadlock, for a bounded time, and shared with callers on
+// Locks on a key: in the order of the calls, without deadlock, for a bounded time, and shared with callers on
 // other nodes.
 
 import assert from 'node:assert/strict'
@@ -26,13 +26,13 @@ class Callers {
     this.#record(name, owner.acquire([key], []))
   }
 
-  #record(name: string, turn: Promise<void> | undefined): void {
+  #record(name: string, lock: Promise<void> | undefined): void {
     const note = (): void => void this.order.push(name)
-    if (turn === undefined) note()
-    else void turn.then(note, () => this.order.push(`${name} ended`))
+    if (lock === undefined) note()
+    else void lock.then(note, () => this.order.push(`${name} ended`))
   }
 
-  /** The callers that got a turn since the last call. */
+  /** The callers that got a lock since the last call. */
   async next(): Promise<string[]> {
     await this.clock.settle()
     return this.order.splice(0)
@@ -55,7 +55,7 @@ test('a key lock is exclusive, and granted in call order', async () => {
   assert.equal(callers.locks.size, 1, 'of the other key')
 })
 
-test('a transaction whose wait would cause a deadlock proceeds without a turn', async () => {
+test('a transaction whose wait would cause a deadlock proceeds without a lock', async () => {
   const callers = new Callers()
   const [a, b, c] = [callers.call(), callers.call(), callers.call()]
   callers.take('a', a, 'x')
@@ -100,7 +100,7 @@ test('slow holders block a key 250 ms each, 500 ms together', async () => {
   assert.equal(callers.locks.size, 0)
 })
 
-test('the time that the store takes to respond does not count against a turn', async () => {
+test('the time that the store takes to respond does not count against a lock', async () => {
   const callers = new Callers()
   const [a, b] = [callers.call(), callers.call()]
   callers.take('a', a, 'x')
@@ -117,7 +117,7 @@ test('the time that the store takes to respond does not count against a turn', a
   assert.deepEqual(await callers.next(), ['b'])
 })
 
-test('a transaction that ends while it waits is rejected, and the next one gets the turn', async () => {
+test('a transaction that ends while it waits is rejected, and the next one gets the lock', async () => {
   const callers = new Callers()
   const [a, b, c] = [callers.call(), callers.call(), callers.call()]
   callers.take('a', a, 'x')
