@@ -344,7 +344,7 @@ const conditionalName = (change: TxnOperation): string =>
 
 /**
  * Two requests for a client that evaluates the condition of a `putIf` or `deleteIf` itself, because a function cannot
- * be sent to the node. They are not methods of the store.
+ * be sent to the node. They are not methods of the store. COMPAT(wire, 17513048): later clients let the node ask them.
  *
  * `recall` returns the result of an earlier attempt with the same request id, or undefined if no attempt has taken
  * effect. `commitJudged` writes if the key still has the revision at which the client found the condition true (0 for
@@ -375,7 +375,7 @@ export const valueConditionOperations: readonly StoreOperation[] = [
 
 /**
  * A client that evaluates a condition itself reads the key with a `txn` request. These variants of `txn` make events
- * report that read as part of `putIf` or `deleteIf`. The map's keys are those two names.
+ * report that read as part of `putIf` or `deleteIf`. The map's keys are those two names. COMPAT(wire, 17513048)
  */
 export const conditionReads: ReadonlyMap<unknown, StoreOperation> = new Map(
   ['putIf', 'deleteIf'].map((name) => [name, { ...txn, reportedAs: () => ({ name, effect: 'read' }) }]),
