@@ -2,7 +2,8 @@
  * Implements `db.publish` in the application's process. Messages must be committed once each and in the order of the
  * calls, even if the connection or the leader is lost while many of them are on their way.
  *
- * Each node or client has one `Publisher`. It numbers the messages, and sends them in batches to the operation
+ * Each node or client has one `Publisher` for the application. A node has more for plugins (see `SENDER`).
+ * A publisher numbers the messages, and sends them in batches to the operation
  * `pubsub.send` (send.ts). Several of these calls may be "in flight", that is, sent but not yet answered. Each message
  * names the number of the message before it, if that one is still unanswered. The store refuses a message if that
  * predecessor has not been applied, or if the message itself has been applied already (slice.ts).
@@ -18,6 +19,7 @@
 import { sizeOfQueue } from '../../../engine/helpers/queue-sizes.ts'
 import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import { codesOf } from '../../../engine/helpers/temporary-errors.ts'
+import { SENDER } from '../../../engine/helpers/message-keys.ts'
 import { heldBytes } from '../../../engine/helpers/to-array.ts'
 import {
   AbortError,
@@ -86,8 +88,8 @@ interface Pending {
   stopWatching: (() => void) | undefined
 }
 
-/** The publisher of each node or client. The key is the signal of `MethodContext`, which all its stores share. */
-const publishers = new WeakMap<AbortSignal, Publisher>()
+/** The publishers of each node or client, by sender. The key is the signal of `MethodContext`, which all its stores share. */
+const publishers = new WeakMap<AbortSignal, Map<unknown, Publisher>>()
 
 export function publish(
   ctx: MethodContext,
@@ -100,8 +102,8 @@ export function publish(
     throw invalidArgument('message', message, 'a value', { code: 'INVALID_VALUE', prefix: 'publish' })
   if (options !== undefined) checkOptions(options, 'publish')
   const store = options === undefined ? ctx.store : ctx.store.with(options)
-  let publisher = publishers.get(ctx.signal)
-  if (publisher === undefined) publishers.set(ctx.signal, (publisher = new Publisher(ctx)))
+  const bySender = publishers.getOrInsertComputed(ctx.signal, () => new Map())
+  const publisher = bySender.getOrInsertComputed(Reflect.get(store, SENDER), () => new Publisher(ctx))
   return publisher.add(store, channel, message)
 }
 
