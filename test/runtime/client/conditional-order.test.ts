@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { KEY_LOCKS } from '../../../engine/calls/internal.ts'
 import { ConcordError, type Store, connect } from '../../../runtime/index.ts'
-import { KIND, type Message } from '../../../runtime/protocol/frames.ts'
+import { KIND } from '../../../runtime/protocol/frames.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { RawClient, clientOf, fakeNode, listening } from '../../support/endpoint.ts'
 import { holder } from '../../support/lock-holder.ts'
@@ -128,23 +128,30 @@ test('after a lost connection, the outcome is unknown only if the condition has 
   }
 })
 
-test('a condition is not repeated after a lost connection if a later write may have been applied', async (t) => {
-  const methods: string[] = []
-  const loseFirstPut: Parameters<typeof fakeNode>[1] = ({ id, head }: Message, end, say) => {
-    const { method } = Object(head)
-    if (method !== 'put' && method !== 'putIf') return
-    if (methods.push(method) === 2) end()
-    else if (methods.length > 2) say({ kind: KIND.answer, id, head: { revision: 2 } })
-  }
-  const dir = await fakeNode(t, loseFirstPut, undefined, { asksConditions: true })
-  await using db = await connect(dir, { lazy: true })
-  await db.ready()
-  const conditional = db.putIf('k', 1, { ...always, requestId: 'a' })
-  const put = db.put('k', 2, { requestId: 'b' })
-  await assert.rejects(conditional, { code: 'CONNECTION_LOST' })
-  await put
-  assert.deepEqual(methods, ['putIf', 'put', 'put'])
-})
+for (const [options, laterKey, isRepeated] of [
+  [always, 'k', false],
+  [{ expected: 2 }, 'k', false],
+  [{ expected: 2 }, 'other', true],
+] as const) {
+  const title = `putIf with ${Object.keys(options)[0]}, lost together with a later put of '${laterKey}'`
+  test(`${title}, is ${isRepeated ? '' : 'not '}repeated`, async (t) => {
+    const methods: string[] = []
+    const loseFirstPut: Parameters<typeof fakeNode>[1] = ({ id, head }, end, say) => {
+      const { method } = Object(head)
+      if (method !== 'put' && method !== 'putIf') return
+      if (methods.push(method) === 2) end()
+      else if (methods.length > 2) say({ kind: KIND.answer, id, head: { ok: true, revision: 2 } })
+    }
+    const dir = await fakeNode(t, loseFirstPut, undefined, { asksConditions: true })
+    await using db = await connect(dir, { lazy: true })
+    await db.ready()
+    const conditional = db.putIf('k', 1, { ...options, requestId: 'a' })
+    const put = db.put(laterKey, 2, { requestId: 'b' })
+    await (isRepeated ? conditional : assert.rejects(conditional, { code: 'CONNECTION_LOST' }))
+    await put
+    assert.deepEqual(methods.slice(2), isRepeated ? ['putIf', 'put'] : ['put'])
+  })
+}
 
 // ------------------------------------------------------------------------------------------ random programs
 
