@@ -2,7 +2,6 @@
 import type { Touched } from '../../../core/api/operations.ts'
 import type { Key } from '../../../core/api/types.ts'
 import { type Machine, listGuards } from '../../../core/machine/index.ts'
-import type { Bag } from '../../helpers/bag.ts'
 import type { Call } from '../call-options.ts'
 import type { Backend, UsedKey } from '../operation.ts'
 import type { Touches } from './overlaps.ts'
@@ -23,22 +22,15 @@ export function touchesOfCall(touches: Touches, { guard, options: { token } }: C
  * Adds the prefix of each unique index that covers a written key. An earlier write to any key of that index may take
  * or free the value that this call writes, or may depend on the value that this call frees. Returns `touches` itself if
  * there is no such index.
- *
- * @param coming see `WriteState.comingIndexes`.
  */
-export function withUniquePrefixes(
-  touches: Touches,
-  { indexes }: Machine,
-  coming?: Bag<{ readonly prefix: string }>,
-): Touches {
-  const hasComing = coming?.isEmpty === false
-  if (touches === undefined || (indexes.size === 0 && !hasComing)) return touches
+export function withUniquePrefixes(touches: Touches, { indexes }: Machine): Touches {
+  if (touches === undefined || indexes.size === 0) return touches
   const prefixes: Touched[] = []
-  const add = ({ prefix }: { readonly prefix: string }): void => {
-    if (touches.some((touched) => writesBelow(touched, prefix))) prefixes.push({ prefix, isRead: true })
+  for (const { unique, definition } of indexes.values()) {
+    const { prefix } = definition
+    if (unique !== undefined && touches.some((touched) => writesBelow(touched, prefix)))
+      prefixes.push({ prefix, isRead: true })
   }
-  for (const { unique, definition } of indexes.values()) if (unique !== undefined) add(definition)
-  if (hasComing) for (const index of coming) add(index)
   return prefixes.length === 0 ? touches : [...touches, ...prefixes]
 }
 

@@ -1,6 +1,5 @@
 /** What the writes of all stores on one node share. */
 import { Writer } from '../../../core/codec/bytes.ts'
-import { Bag } from '../../helpers/bag.ts'
 import { PermissionsOrder } from './permissions-order.ts'
 import { PostponedWrites } from './postponed-writes.ts'
 import { SharedHeaders } from './shared-headers.ts'
@@ -12,8 +11,6 @@ export class WriteState {
   /** Keeps later writes from overtaking a write that has to be authorized again because its permissions have changed. */
   readonly permissionsOrder: PermissionsOrder
   readonly holds: WriteHolds
-  /** The unique indexes that calls in progress are creating. Later calls are ordered as if these existed already. */
-  readonly comingIndexes = new Bag<{ readonly prefix: string }>()
   readonly sharedHeaders = new SharedHeaders()
   /** A buffer that is reused to encode commands. */
   readonly scratch = new Writer()

@@ -16,19 +16,15 @@ import { type KeysTest, keysTestOf } from './declared-keys.ts'
 import { declaredTouches } from './operation-order.ts'
 import type { OrderWarnings } from './order-warnings.ts'
 
-/** A call that creates a unique index declares the index's prefix in this space. No plugin can have this name. */
-const NEW_UNIQUE_INDEXES = 'new unique indexes'
-
 export class OperationPlace implements Steps {
   readonly touches: Touches
-  readonly follows: Touches
   readonly #valid: ValidCall
   readonly #place: Place
   readonly #warnings: OrderWarnings
   /** What the operation's `touches` returned for this call's input. Undefined for all keys. */
   readonly #declared: readonly Touched[] | undefined
   readonly #readsFirst: boolean
-  readonly #removeComingIndex: (() => void) | undefined
+  readonly #followsAllWrites: boolean
   /** Created at the first `check`. */
   #areDeclared: KeysTest | undefined
   /** The writes that have begun and are not proposed, plus one until `run` has returned. */
@@ -36,7 +32,7 @@ export class OperationPlace implements Steps {
 
   /** @throws if the operation's function `touches` throws, or returns an invalid result. */
   constructor(callOrder: CallOrder, valid: ValidCall, warnings: OrderWarnings) {
-    const { registered, call, input, store } = valid
+    const { registered, call, input } = valid
     const { passes, order = passes === 'reads' ? 'afterWrites' : undefined } = registered.operation
     const isDryRun = call.isDryRun === true
     this.#valid = valid
@@ -44,18 +40,18 @@ export class OperationPlace implements Steps {
     this.#declared = declaredTouches(registered, input)
     this.touches = touchesOfCall(this.#declared, call)
     this.#readsFirst = isDryRun || order === undefined || order === 'grouped'
-    const { log, writeState } = store.backend
-    const { comingIndexes } = writeState
-    this.follows =
-      order === 'afterWrites' ? undefined : withUniquePrefixes(this.touches, log.machine, comingIndexes)
-    const prefix = this.#declared?.find(({ space }) => space === NEW_UNIQUE_INDEXES)?.prefix
-    if (prefix !== undefined) this.#removeComingIndex = comingIndexes.add({ prefix })
+    this.#followsAllWrites = order === 'afterWrites'
     this.#place = callOrder.take({
-      follows: this.follows,
+      follows: () => this.follows,
       holds: isDryRun ? 'nothing' : this.touches,
       readsFirst: this.#readsFirst,
       group: order === 'grouped' && !isDryRun ? registered.name : undefined,
     })
+  }
+
+  get follows(): Touches {
+    if (this.#followsAllWrites) return undefined
+    return withUniquePrefixes(this.touches, this.#valid.store.backend.log.machine)
   }
 
   /** See `Place.waitToStart`. */
@@ -70,7 +66,6 @@ export class OperationPlace implements Steps {
 
   /** Must be called however the call ends. */
   end(): void {
-    this.#removeComingIndex?.()
     this.#place.end()
   }
 
