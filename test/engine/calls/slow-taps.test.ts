@@ -124,6 +124,7 @@ test('a tap writes and publishes through the store of its plugin without a delay
 
 test("a tap may use its plugin's store while a message, an operation and a release wait for it", async (t) => {
   const { cluster, db } = await start(t, async (own) => {
+    await own.put('u/k', 0)
     await own.put('u/own', { n: 1 })
     await own.putIf('u/own', { n: 2 }, { expected: { n: 1 } })
     await own.deleteWhere({ prefix: 'u/' })
