@@ -30,12 +30,6 @@ export interface MessageId {
   readonly previous: number
 }
 
-/**
- * The key under which a node's store names who uses it, unless that is the application. Each such sender has a publisher
- * of its own. A message of the application may be waiting for an operation or a hook, so theirs must not queue behind it.
- */
-export const SENDER = Symbol.for('concord.sender')
-
 export const MESSAGE_PREFIX = '\0message '
 /** The longest name of a channel. A key may have 1024 bytes, and the prefix and the id need some of them. */
 export const MAX_CHANNEL_BYTES = 900

@@ -97,6 +97,11 @@ export type Operations<Service = never, Options = unknown> = {
 export interface MethodContext {
   /** The store that the method was called on, with its defaults and its token. */
   readonly store: Store
+  /**
+   * `application`, or another text if a plugin or an operation has called the method. If the method queues its calls,
+   * keep one queue for each text, because a call of the application may be waiting for that operation or for a hook.
+   */
+  readonly calledBy: string
   /** The clock of the node or client; simulated in `testCluster`. */
   readonly clock: Clock
   /** Random numbers and ids; seeded in `testCluster`. */

@@ -2,7 +2,7 @@
  * Implements `db.publish` in the application's process. Messages must be committed once each and in the order of the
  * calls, even if the connection or the leader is lost while many of them are on their way.
  *
- * Each node or client has one `Publisher` for the application. A node has more for plugins (see `SENDER`).
+ * Each node or client has one `Publisher` for the application. A node has more for plugins (see `MethodContext.calledBy`).
  * A publisher numbers the messages, and sends them in batches to the operation
  * `pubsub.send` (send.ts). Several of these calls may be "in flight", that is, sent but not yet answered. Each message
  * names the number of the message before it, if that one is still unanswered. The store refuses a message if that
@@ -19,7 +19,6 @@
 import { sizeOfQueue } from '../../../engine/helpers/queue-sizes.ts'
 import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import { codesOf } from '../../../engine/helpers/temporary-errors.ts'
-import { SENDER } from '../../../engine/helpers/message-keys.ts'
 import { heldBytes } from '../../../engine/helpers/to-array.ts'
 import {
   AbortError,
@@ -89,7 +88,7 @@ interface Pending {
 }
 
 /** The publishers of each node or client, by sender. The key is the signal of `MethodContext`, which all its stores share. */
-const publishers = new WeakMap<AbortSignal, Map<unknown, Publisher>>()
+const publishers = new WeakMap<AbortSignal, Map<string, Publisher>>()
 
 export function publish(
   ctx: MethodContext,
@@ -103,7 +102,7 @@ export function publish(
   if (options !== undefined) checkOptions(options, 'publish')
   const store = options === undefined ? ctx.store : ctx.store.with(options)
   const bySender = publishers.getOrInsertComputed(ctx.signal, () => new Map())
-  const publisher = bySender.getOrInsertComputed(Reflect.get(store, SENDER), () => new Publisher(ctx))
+  const publisher = bySender.getOrInsertComputed(ctx.calledBy, () => new Publisher(ctx))
   return publisher.add(store, channel, message)
 }
 
