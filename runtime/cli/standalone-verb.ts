@@ -9,7 +9,7 @@
  */
 import { ConcordError } from '../../core/errors.ts'
 import type { ConnectedNode, StandaloneCommandCall } from '../../engine/plugin.ts'
-import { DISCONNECT } from '../../engine/calls/internal.ts'
+import { DISCONNECT } from '../../engine/calls/store/internal.ts'
 import type { RemoteStore } from '../client/remote-store.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { VerbCommand } from './child/verb-command.ts'

@@ -6,9 +6,9 @@
  */
 import { assert } from '../../core/base/assert.ts'
 import type { StoreDefaults } from '../../engine/api/store.ts'
-import { type Call, type CallRules, OPTIONS, checkCall } from '../../engine/calls/call-options.ts'
-import { type PluginMethod, addPluginMethod } from '../../engine/calls/store-methods.ts'
-import { NO_GUARD } from '../../engine/calls/write/guard.ts'
+import { type Call, type CallRules, OPTIONS, checkCall } from '../../engine/calls/options/call-options.ts'
+import { type PluginMethod, addPluginMethod } from '../../engine/calls/store/store-methods.ts'
+import { NO_GUARD } from '../../engine/calls/options/guard.ts'
 import type { CallLimits } from '../../engine/private-interfaces/call-limits.ts'
 import type { MethodRunner } from '../../engine/plugin-host/client-methods.ts'
 import type { NodeHello } from '../protocol/messages.ts'

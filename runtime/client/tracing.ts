@@ -8,7 +8,7 @@
  * API that are used. If the application does not trace, a call costs only a few checks.
  */
 import { VERSION } from '../../engine/helpers/version.ts'
-import { codeOf } from '../../engine/calls/call-events.ts'
+import { codeOf } from '../../engine/calls/store/call-events.ts'
 import { isUntraced, SPAN, type TraceContext, traceRegistry } from '../../engine/helpers/untraced.ts'
 import { NO_TRACE, type TraceFields } from '../protocol/messages.ts'
 

@@ -18,7 +18,7 @@ import type { Log } from '../../engine/plugin-host/context-types.ts'
 import type { Clock } from '../../engine/ports.ts'
 import type { Telemetry } from '../../core/telemetry.ts'
 import type { Membership } from '../../core/raft/index.ts'
-import { CONTROL, KEY_LOCKS } from '../../engine/calls/internal.ts'
+import { CONTROL, KEY_LOCKS } from '../../engine/calls/store/internal.ts'
 
 /** The time between two `cluster.status` events. */
 const STATUS_MS = 10_000

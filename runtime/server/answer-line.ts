@@ -8,7 +8,7 @@
  *   asking for more than its link can carry would get only answers that have waited too long, and every read would
  *   fail. The answer is not refused, because the estimate may be wrong.
  */
-import { SMALL_BYTES } from '../../engine/calls/read-budget.ts'
+import { SMALL_BYTES } from '../../engine/node/read-budget.ts'
 import { Fifo } from '../protocol/fifo.ts'
 
 export interface WaitingAnswer {

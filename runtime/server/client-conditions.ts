@@ -8,7 +8,7 @@
  * which may be full of writes that wait for this very call.
  */
 import type { Entry } from '../../core/api/types.ts'
-import type { ReadMemory } from '../../engine/calls/read-memory.ts'
+import type { ReadMemory } from '../../engine/node/read-memory.ts'
 import type { ClientOutput } from './client-output.ts'
 
 export class ClientConditions {

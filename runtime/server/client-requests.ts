@@ -13,7 +13,7 @@
 import { reusableAbort } from '../../core/base/abort-listeners.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
-import { ReadMemory } from '../../engine/calls/read-memory.ts'
+import { ReadMemory } from '../../engine/node/read-memory.ts'
 import { inMicrotask } from '../../engine/helpers/deferred.ts'
 import type { Message } from '../protocol/frames.ts'
 import { passesAll } from '../protocol/messages.ts'

@@ -6,7 +6,7 @@
  * A snapshot is opened by the run's first read. It is closed by the run's commit, by the request `leave`, or when the
  * client disconnects.
  */
-import { NodeSnapshot, type SnapshotUse } from '../../engine/calls/txn/node-snapshot.ts'
+import { NodeSnapshot, type SnapshotUse } from '../../engine/calls/read/node-snapshot.ts'
 import type { RequestHead } from '../protocol/messages.ts'
 
 /** The most open snapshots of one client. A further run has none, and is interrupted if it needs an old value. */

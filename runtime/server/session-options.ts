@@ -1,7 +1,7 @@
 /** What the session of a client gets from its node. */
 import type { CallOptions } from '../../core/api/types.ts'
 import type { Clock } from '../../engine/ports.ts'
-import type { ReadBudget } from '../../engine/calls/read-budget.ts'
+import type { ReadBudget } from '../../engine/node/read-budget.ts'
 import type { TelemetryEvent, TelemetryEvents } from '../../core/telemetry.ts'
 import type { Tracer } from '../../core/tracing.ts'
 import type { NodeCluster, NodeHello, NodeProgress } from '../protocol/messages.ts'

@@ -11,7 +11,7 @@
  * to rejoin it. `acrossRestarts` makes such a series of nodes look like one node.
  */
 import type { Closed } from '../../core/api/status.ts'
-import { CONTROL } from '../../engine/calls/internal.ts'
+import { CONTROL } from '../../engine/calls/store/internal.ts'
 import type { ResolvedConfig } from '../config/index.ts'
 import { restartReasonOf, restartReasons } from '../config/storage.ts'
 import type { StartAct } from '../lifecycle/accept-loss.ts'

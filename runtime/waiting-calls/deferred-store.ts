@@ -15,11 +15,11 @@ import type { CallOptions, Entries, EntriesOptions, Entry } from '../../core/api
 import type { Clock, Deadline } from '../../core/base/time.ts'
 import { copyArgument, copyOptions } from '../../core/codec/copy-argument.ts'
 import { OperationStream } from '../../engine/plugin-host/operations/operation-stream.ts'
-import { type Call, OPTIONS } from '../../engine/calls/call-options.ts'
-import { INVOKE, INVOKE_PLUGIN } from '../../engine/calls/internal.ts'
-import type { StoreOperation } from '../../engine/calls/operation.ts'
-import { ViewEntries } from '../../engine/calls/scan/view-revision.ts'
-import type { PluginMethod, StoreMethods } from '../../engine/calls/store-methods.ts'
+import { type Call, OPTIONS } from '../../engine/calls/options/call-options.ts'
+import { INVOKE, INVOKE_PLUGIN } from '../../engine/calls/store/internal.ts'
+import type { StoreOperation } from '../../engine/calls/store/store-operation.ts'
+import { ViewEntries } from '../../engine/calls/read/view-revision.ts'
+import type { PluginMethod, StoreMethods } from '../../engine/calls/store/store-methods.ts'
 
 /** Where a call goes: to a real store, or to a `DeferredStore`. */
 export type Route = Pick<InstanceType<typeof StoreMethods>, typeof INVOKE | typeof INVOKE_PLUGIN | 'entries'>

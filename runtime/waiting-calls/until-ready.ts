@@ -7,7 +7,7 @@
  */
 import { type Clock, type Deadline, sleep } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
-import type { Call } from '../../engine/calls/call-options.ts'
+import type { Call } from '../../engine/calls/options/call-options.ts'
 import { codesOf } from '../../engine/helpers/temporary-errors.ts'
 import type { Log } from '../../engine/plugin.ts'
 

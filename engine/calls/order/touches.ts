@@ -2,8 +2,8 @@
 import type { Touched } from '../../../core/api/operations.ts'
 import type { Key } from '../../../core/api/types.ts'
 import { type Machine, listGuards } from '../../../core/machine/index.ts'
-import type { Call } from '../call-options.ts'
-import type { Backend, UsedKey } from '../operation.ts'
+import type { Call } from '../options/call-options.ts'
+import type { Backend, UsedKey } from '../store/store-operation.ts'
 import type { Touches } from './overlaps.ts'
 
 /**

@@ -10,9 +10,9 @@
  * A scan reads one page at a time, and lets other work run in between. For each page, scan-step.ts calls `begin`, then
  * `atSlot` or `asKept` for each record, and then `end`.
  */
-import type { Admitted, Admission } from '../admission.ts'
-import { secondsLeft } from '../results.ts'
-import type { ReadMemory } from '../read-memory.ts'
+import type { Admitted, Admission } from '../access/admission.ts'
+import { secondsLeft } from '../read/results.ts'
+import type { ReadMemory } from '../../node/read-memory.ts'
 import { openStored, uncompressedBytes, unpacked } from '../../../core/codec/index.ts'
 import type { ScannedRecord } from '../../../core/api/operations.ts'
 import {

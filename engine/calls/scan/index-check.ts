@@ -31,8 +31,8 @@ import {
 } from '../../../core/machine/index.ts'
 import { areIndexedAlike } from '../../../core/machine/indexes/index-keys.ts'
 import { keysInOrder } from '../../../core/machine/keyspace/keyspace.ts'
-import { OPTIONS } from '../call-options.ts'
-import { OWN_READ, tryRead } from '../transforms.ts'
+import { OPTIONS } from '../options/call-options.ts'
+import { OWN_READ, tryRead } from '../access/transforms.ts'
 
 /**
  * One step checks at most this many keys, and stops early after `STEP_BYTES` of values. It takes about a millisecond.

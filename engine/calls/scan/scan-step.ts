@@ -10,13 +10,13 @@
  * room, and the next step begins with that record.
  */
 import type { TimeSlice } from '../../../core/base/time.ts'
-import type { Admitted, Admission } from '../admission.ts'
+import type { Admitted, Admission } from '../access/admission.ts'
 import { compareKeys } from '../../../core/codec/index.ts'
 import type { KeyRange, ScannedRecord } from '../../../core/api/operations.ts'
 import type { RawRecord, RecordSink, View } from '../../../core/machine/index.ts'
 import { CurrentRecord } from './current-record.ts'
-import { withCursor } from '../hidden-keys.ts'
-import type { ReadMemory } from '../read-memory.ts'
+import { withCursor } from '../access/hidden-keys.ts'
+import type { ReadMemory } from '../../node/read-memory.ts'
 import type { Key } from '../../../core/api/types.ts'
 
 /** The most keys that are requested from the view in one go. */

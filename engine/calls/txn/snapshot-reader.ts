@@ -7,7 +7,7 @@
  */
 import type { Key } from '../../../core/api/types.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import type { LockOwner } from './key-locks.ts'
+import type { LockOwner } from '../order/key-locks.ts'
 import { type OptimisticStore, type RunStore, checkTime } from './optimistic-store.ts'
 import type { ReadSet } from './read-set.ts'
 

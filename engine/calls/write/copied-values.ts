@@ -6,7 +6,7 @@ import { decodeValue, encodeValue } from '../../../core/codec/index.ts'
 import { MAX_VALUE_BYTES } from '../../../core/codec/format.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import type { Write } from '../../../core/api/hook-events.ts'
-import type { Call } from '../call-options.ts'
+import type { Call } from '../options/call-options.ts'
 
 /** A copy of the value, as the store would return it. */
 export function copyOf(value: unknown): unknown {

@@ -18,8 +18,8 @@ import type { ConditionalResult, Revision } from '../../../core/api/types.ts'
 import { ConcordError, type ErrorCode } from '../../../core/errors.ts'
 import { type CommandResult, USERS, findRequest } from '../../../core/machine/index.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
-import type { Call } from '../call-options.ts'
-import { readPointOf } from '../deferred-check.ts'
+import type { Call } from '../options/call-options.ts'
+import { readPointOf } from '../access/deferred-check.ts'
 
 /**
  * After these errors, the table is not read. Either the caller has no right to the result, or the node could not serve

@@ -3,13 +3,13 @@
  * and which keys it touches.
  */
 import { channelOfWrites } from '../../helpers/message-keys.ts'
-import type { Call } from '../call-options.ts'
-import type { Backend } from '../operation.ts'
+import type { Call } from '../options/call-options.ts'
+import type { Backend } from '../store/store-operation.ts'
 import type { Touches } from '../order/overlaps.ts'
 import { releasesRecord, touchesOfCall, withUniquePrefixes } from '../order/touches.ts'
 import type { BareCommand, PendingCommand } from './bare-command.ts'
-import { asPromise } from './maybe-promise.ts'
-import { HELD_CALL_BYTES, type PendingWrite } from './postponed-writes.ts'
+import { asPromise } from '../../helpers/maybe-promise.ts'
+import { HELD_CALL_BYTES, type PendingWrite } from '../order/postponed-writes.ts'
 import type { RequestedWrite } from './requested-write.ts'
 
 /** Every message of `db.publish` counts as writing this one range, so that messages keep their order. */

@@ -17,13 +17,13 @@
  */
 import { lateRejection } from '../../helpers/late-rejection.ts'
 import type { Writer } from '../../../core/codec/bytes.ts'
-import type { Call } from '../call-options.ts'
-import type { Admitted, Admission } from '../admission.ts'
-import { deferredCheckIn } from '../deferred-check.ts'
-import type { Backend } from '../operation.ts'
+import type { Call } from '../options/call-options.ts'
+import type { Admitted, Admission } from '../access/admission.ts'
+import { deferredCheckIn } from '../access/deferred-check.ts'
+import type { Backend } from '../store/store-operation.ts'
 import type { ErrorCode } from '../../../core/errors.ts'
 import type { CallRequest } from '../../../core/api/hook-events.ts'
-import { hiddenViolation } from '../hidden-keys.ts'
+import { hiddenViolation } from '../access/hidden-keys.ts'
 import {
   type CommandResult,
   type PermissionsRevision,

@@ -1,6 +1,6 @@
 /** Keeps a long response from outliving the permissions of its caller. */
-import type { AccessMonitor } from '../../calls/access-monitor.ts'
-import type { Admission, Admitted } from '../../calls/admission.ts'
+import type { AccessMonitor } from '../../calls/access/access-monitor.ts'
+import type { Admission, Admitted } from '../../calls/access/admission.ts'
 import { closable, closeIterator } from '../../helpers/close-source.ts'
 import type { Clock } from '../../ports.ts'
 import { OperationStream } from './operation-stream.ts'

@@ -6,7 +6,7 @@
  * begun are proposed (handed to the log).
  */
 import type { Touched } from '../../../core/api/operations.ts'
-import type { UsedKey } from '../../calls/operation.ts'
+import type { UsedKey } from '../../calls/store/store-operation.ts'
 import type { CallOrder, Place } from '../../calls/order/call-order.ts'
 import type { Touches } from '../../calls/order/overlaps.ts'
 import type { MarkProposed, Steps } from '../../calls/order/steps.ts'

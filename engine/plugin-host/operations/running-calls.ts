@@ -15,7 +15,7 @@ import { addAbortListener, removeAbortListener } from '../../../core/base/abort-
 import type { Timer } from '../../../core/base/time.ts'
 import { AbortError, ConcordError } from '../../../core/errors.ts'
 import type { Clock } from '../../ports.ts'
-import { type Call, GRACE_MS } from '../../calls/call-options.ts'
+import { type Call, GRACE_MS } from '../../calls/options/call-options.ts'
 
 const SHARED_TIMER_MS = 50
 

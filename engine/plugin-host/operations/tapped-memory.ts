@@ -1,8 +1,8 @@
 /** `call.memory` on a node with `read` taps: the values of changes pass them before they become part of a result. */
 import type { ResultMemory } from '../../../core/api/operations.ts'
 import type { RecordedChange } from '../../../core/machine/recorded.ts'
-import type { Admission } from '../../calls/admission.ts'
-import type { ReadMemory } from '../../calls/read-memory.ts'
+import type { Admission } from '../../calls/access/admission.ts'
+import type { ReadMemory } from '../../node/read-memory.ts'
 import type { OperationCall } from './operation.ts'
 
 /** A wrapper, because a gateway passes one `ReadMemory` to calls that may have different callers. */

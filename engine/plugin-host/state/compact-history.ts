@@ -27,7 +27,7 @@ import {
 import { enablePermissionKeys, mustEnablePermissionKeys } from '../../calls/write/apply-version.ts'
 import type { Clock, Deadline } from '../../ports.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
-import type { Admitted } from '../../calls/admission.ts'
+import type { Admitted } from '../../calls/access/admission.ts'
 import type { CompactHistoryOptions, CompactedHistory } from '../restore/whole-state-types.ts'
 
 /**

@@ -5,7 +5,7 @@
  */
 import { checkFields, checkHasValue } from '../../../core/base/arguments.ts'
 import { quote } from '../../../core/base/quote.ts'
-import { copyOf, invalidOption } from '../../calls/call-options.ts'
+import { copyOf, invalidOption } from '../../calls/options/call-options.ts'
 import type { Log } from '../context-types.ts'
 import type { ScanOptions } from './slice.ts'
 

@@ -1,6 +1,6 @@
 /** What the code that reads and writes one plugin's space (its own set of keys) works with. */
 import { isUnused } from '../../../core/machine/index.ts'
-import type { CallRules } from '../../calls/call-options.ts'
+import type { CallRules } from '../../calls/options/call-options.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import type { OwnWrites } from './own-writes.ts'
 import type { SpaceReads } from './space-reads.ts'

@@ -8,10 +8,10 @@
  *
  * This file checks the arguments of each method, and builds its command. A `SpaceWriter` decides when to propose it.
  */
-import { readPointOf } from '../../calls/deferred-check.ts'
-import { type Call, OPTIONS, checkCall } from '../../calls/call-options.ts'
-import { checkTtl } from '../../calls/ttl.ts'
-import { throwIfFailed } from '../../calls/results.ts'
+import { readPointOf } from '../../calls/access/deferred-check.ts'
+import { type Call, OPTIONS, checkCall } from '../../calls/options/call-options.ts'
+import { checkTtl } from '../../calls/options/ttl.ts'
+import { throwIfFailed } from '../../calls/read/results.ts'
 import { checkTxn } from '../../calls/txn/conditions.ts'
 import type { FirstResult } from '../../calls/write/first-result.ts'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'

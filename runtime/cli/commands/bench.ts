@@ -12,7 +12,7 @@
 import { isUint8Array } from 'node:util/types'
 import type { RemoteStore } from '../../client/remote-store.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { BATCH_LIMIT } from '../../../engine/calls/internal.ts'
+import { BATCH_LIMIT } from '../../../engine/calls/store/internal.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { type Cli, seconds, whole } from '../cli.ts'
 import { CliError, COMMAND } from '../failure.ts'

@@ -10,7 +10,7 @@
  * cut a node off from the others.
  */
 import { readSync } from 'node:fs'
-import { CONTROL } from '../../../engine/calls/internal.ts'
+import { CONTROL } from '../../../engine/calls/store/internal.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { openResolved } from '../../lifecycle/open.ts'
 import { type ResolvedConfig, textOfRefusal, withOperatorLog } from '../../config/index.ts'

@@ -11,7 +11,7 @@
  */
 import { VERSION } from '../../../engine/helpers/version.ts'
 import { kebab } from '../../../engine/plugin-host/operations/input-fields.ts'
-import { ownNames } from '../../../engine/calls/store-methods.ts'
+import { ownNames } from '../../../engine/calls/store/store-methods.ts'
 import { builtins } from '../../../plugins/index.ts'
 
 /** The spellings of a plugin's name that the templates need. The examples are for the name `rate-limit`. */

@@ -3,9 +3,9 @@ import { ConcordError } from '../../../core/errors.ts'
 import type { AutopilotMembership } from '../../../engine/node/autopilot-membership.ts'
 import type { CallDeadline, StartableLog } from '../../../engine/node/replicated-log.ts'
 import type { MembershipCallOptions, MembershipControl } from '../../../engine/plugin.ts'
-import { type CallRules, OPTIONS, checkCall } from '../../../engine/calls/call-options.ts'
-import { CONTEXT, CONTROL } from '../../../engine/calls/internal.ts'
-import { beginAction } from '../../../engine/calls/other-actions.ts'
+import { type CallRules, OPTIONS, checkCall } from '../../../engine/calls/options/call-options.ts'
+import { CONTEXT, CONTROL } from '../../../engine/calls/store/internal.ts'
+import { beginAction } from '../../../engine/calls/store/other-actions.ts'
 import type { OpenNode } from '../embedded-node.ts'
 
 interface Opening {

@@ -14,8 +14,8 @@
  */
 import type { StoreDefaults } from '../../../engine/api/store.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { NO_DEFAULTS } from '../../../engine/calls/call-options.ts'
-import type { Kv } from '../../../engine/calls/kv.ts'
+import { NO_DEFAULTS } from '../../../engine/calls/options/call-options.ts'
+import type { Kv } from '../../../engine/calls/store/kv.ts'
 import { restartingError, stoppedError } from '../../../engine/node/state-errors.ts'
 import { MethodRunner, methodsOfPlugins } from '../../../engine/plugin-host/client-methods.ts'
 import { WaitingCalls } from '../../waiting-calls/waiting-calls.ts'

@@ -19,7 +19,7 @@ import { ConcordError, type ErrorCode, messageOf } from '../../../core/errors.ts
 import type { MethodRunner } from '../../../engine/plugin-host/client-methods.ts'
 import type { Log } from '../../../engine/plugin-host/context-types.ts'
 import { hasEnded, isRejoining, needsNewIncarnation } from '../../../engine/node/state-errors.ts'
-import { CONTROL } from '../../../engine/calls/internal.ts'
+import { CONTROL } from '../../../engine/calls/store/internal.ts'
 import type { ResolvedConfig } from '../../config/index.ts'
 import { type SystemPorts, outside, systemPorts } from '../../system/system-ports.ts'
 import type { StartAct } from '../accept-loss.ts'

@@ -20,9 +20,9 @@ import type {
 } from '../../../core/api/types.ts'
 import { copyOptions } from '../../../core/codec/copy-argument.ts'
 import { OperationStream } from '../../../engine/plugin-host/operations/operation-stream.ts'
-import { checkCall } from '../../../engine/calls/call-options.ts'
-import { checkDefaults } from '../../../engine/calls/store-defaults.ts'
-import { callerKeyOf } from '../../../engine/calls/caller-key.ts'
+import { checkCall } from '../../../engine/calls/options/call-options.ts'
+import { checkDefaults } from '../../../engine/calls/options/store-defaults.ts'
+import { callerKeyOf } from '../../../engine/calls/store/caller-key.ts'
 import {
   CALLER_KEY,
   CONTROL,
@@ -31,11 +31,11 @@ import {
   INVOKE_PLUGIN,
   IS_BUILTIN_METHOD,
   READ_HOOKS,
-} from '../../../engine/calls/internal.ts'
-import type { Kv } from '../../../engine/calls/kv.ts'
-import type { StoreOperation } from '../../../engine/calls/operation.ts'
-import type { ReadHooks } from '../../../engine/calls/read-hooks-of.ts'
-import { type PluginMethod, StoreMethods } from '../../../engine/calls/store-methods.ts'
+} from '../../../engine/calls/store/internal.ts'
+import type { Kv } from '../../../engine/calls/store/kv.ts'
+import type { StoreOperation } from '../../../engine/calls/store/store-operation.ts'
+import type { ReadHooks } from '../../../engine/calls/store/read-hooks-of.ts'
+import { type PluginMethod, StoreMethods } from '../../../engine/calls/store/store-methods.ts'
 import type { StreamInput } from '../../protocol/stream-position.ts'
 import { DeferredStore, type Route, relayedEntries } from '../../waiting-calls/deferred-store.ts'
 import type { NodeControl } from '../node-control.ts'

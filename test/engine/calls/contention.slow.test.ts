@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { KEY_LOCKS } from '../../../engine/calls/internal.ts'
+import { KEY_LOCKS } from '../../../engine/calls/store/internal.ts'
 import {
   AbortError,
   type Concord,

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ReadTaps } from '../../../core/hooks/read-taps.ts'
 import { IndexCheck } from '../../../engine/calls/scan/index-check.ts'
-import { OWN_READ } from '../../../engine/calls/transforms.ts'
+import { OWN_READ } from '../../../engine/calls/access/transforms.ts'
 import { Log, c, entryData } from '../../support/machine.ts'
 
 test('after 20,000 of 200,000 keys have changed, the check looks only at those', () => {

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ConcordError } from '../../../runtime/index.ts'
-import { KeyLocks, type LockOwner } from '../../../engine/calls/txn/key-locks.ts'
+import { KeyLocks, type LockOwner } from '../../../engine/calls/order/key-locks.ts'
 import { HeldClock } from '../../support/clock.ts'
 
 /** Acquires locks by name, and records the order in which they are granted. */

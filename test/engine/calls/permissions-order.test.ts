@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { PermissionsOrder } from '../../../engine/calls/write/permissions-order.ts'
+import { PermissionsOrder } from '../../../engine/calls/access/permissions-order.ts'
 import { rejection } from '../../support/outcome.ts'
 
 const old = { space: 1, key: 'epoch', revision: 5 }

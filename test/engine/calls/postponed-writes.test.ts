@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type PendingWrite, PostponedWrites } from '../../../engine/calls/write/postponed-writes.ts'
+import { type PendingWrite, PostponedWrites } from '../../../engine/calls/order/postponed-writes.ts'
 import { rejection } from '../../support/outcome.ts'
 
 /** A store that serves many callers, and whose calls have no deadline. */

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ReadBudget } from '../../../engine/calls/read-budget.ts'
-import { ReadMemory } from '../../../engine/calls/read-memory.ts'
+import { ReadBudget } from '../../../engine/node/read-budget.ts'
+import { ReadMemory } from '../../../engine/node/read-memory.ts'
 import { ReadRoom } from '../../../runtime/lifecycle/memory-limits.ts'
 import { ManualClock, settled } from '../../support/clock.ts'
 import { seededIntegers, seeds } from '../../support/seeds.ts'

@@ -11,9 +11,9 @@ import { PluginHost } from '../../../engine/plugin-host/host.ts'
 import { createTelemetry } from '../../../core/telemetry.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { heldNode } from '../../support/held/node.ts'
-import { ReadBudget } from '../../../engine/calls/read-budget.ts'
-import { WriteHolds } from '../../../engine/calls/write/write-holds.ts'
-import { CONTROL } from '../../../engine/calls/internal.ts'
+import { ReadBudget } from '../../../engine/node/read-budget.ts'
+import { WriteHolds } from '../../../engine/calls/order/write-holds.ts'
+import { CONTROL } from '../../../engine/calls/store/internal.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
 
 const NO_ENDPOINT = {

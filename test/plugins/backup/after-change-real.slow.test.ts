@@ -6,7 +6,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 
-import { CONTROL } from '../../../engine/calls/internal.ts'
+import { CONTROL } from '../../../engine/calls/store/internal.ts'
 import { Backups } from '../../../plugins/backup/backups.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'

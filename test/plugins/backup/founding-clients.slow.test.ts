@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { pino } from 'pino'
 
-import { CONTROL } from '../../../engine/calls/internal.ts'
+import { CONTROL } from '../../../engine/calls/store/internal.ts'
 import { type Concord, type ConcordError, type Remote, connect } from '../../../runtime/index.ts'
 import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import { localCluster } from '../../support/local-cluster.ts'

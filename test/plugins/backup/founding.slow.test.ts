@@ -4,7 +4,7 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-import { CONTROL } from '../../../engine/calls/internal.ts'
+import { CONTROL } from '../../../engine/calls/store/internal.ts'
 import { type ConcordError, connect } from '../../../runtime/index.ts'
 import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import { commands } from '../../support/cli/command.ts'

@@ -5,7 +5,7 @@ import { once } from 'node:events'
 import { type TestContext, test } from 'node:test'
 import type { HeldLock } from '../../../plugins/coordination/index.ts'
 import { type Config, connect, open, type Store } from '../../../runtime/index.ts'
-import { CONTROL } from '../../../engine/calls/internal.ts'
+import { CONTROL } from '../../../engine/calls/store/internal.ts'
 import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 

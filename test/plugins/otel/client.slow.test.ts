@@ -13,7 +13,7 @@ import {
   TracerProvider,
 } from '@opentelemetry/sdk-trace'
 import { type CommandCall, type Context, definePlugin } from '../../../engine/plugin.ts'
-import { RUN_COMMAND } from '../../../engine/calls/internal.ts'
+import { RUN_COMMAND } from '../../../engine/calls/store/internal.ts'
 import { readEndpointFile } from '../../../runtime/protocol/socket-path.ts'
 import { type Config, type Remote, connect } from '../../../runtime/index.ts'
 import { RawClient, clientOf } from '../../support/endpoint.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RUN_COMMAND } from '../../../engine/calls/internal.ts'
+import { RUN_COMMAND } from '../../../engine/calls/store/internal.ts'
 import type { RemoteStore } from '../../../runtime/client/remote-store.ts'
 import { connect } from '../../../runtime/index.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'

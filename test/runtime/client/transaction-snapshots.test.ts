@@ -1,7 +1,7 @@
 /** The old values that a node keeps for transaction functions: who may read them, and when they are freed. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { DISCONNECT } from '../../../engine/calls/internal.ts'
+import { DISCONNECT } from '../../../engine/calls/store/internal.ts'
 import { type Concord, type Config, type Store, type Transaction, open } from '../../../runtime/index.ts'
 import { listening } from '../../support/endpoint.ts'
 import { atEnd, temporary } from '../../support/node.ts'

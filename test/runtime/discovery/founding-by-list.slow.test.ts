@@ -1,7 +1,7 @@
 /** Founding by the list of DNS, on whole nodes in simulated time. */
 import assert from 'node:assert/strict'
 import { describe, test, type TestContext } from 'node:test'
-import { CONTROL } from '../../../engine/calls/internal.ts'
+import { CONTROL } from '../../../engine/calls/store/internal.ts'
 import { seeded, seeds } from '../../support/seeds.ts'
 import { type TestCluster, type TestClusterOptions, testCluster } from '../../../runtime/testing/index.ts'
 

@@ -1,5 +1,5 @@
 /** Several nodes in one process, with one test clock and a network that the test can partition. */
-import type { Kv } from '../../../engine/calls/kv.ts'
+import type { Kv } from '../../../engine/calls/store/kv.ts'
 import { AbortError, ConcordError } from '../../../core/errors.ts'
 import { createMachine } from '../../../core/machine/index.ts'
 import { RaftNode } from '../../../engine/raft-driver/node.ts'

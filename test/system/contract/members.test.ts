@@ -1,8 +1,8 @@
-// What users find on each kind of store. Internal members are private, or have the symbols of engine/calls/internal.ts as keys.
+// What users find on each kind of store. Internal members are private, or have the symbols of engine/calls/store/internal.ts as keys.
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { ownNames } from '../../../engine/calls/store-methods.ts'
+import { ownNames } from '../../../engine/calls/store/store-methods.ts'
 import { type OwnedNode, type Shared, connect, open } from '../../../runtime/index.ts'
 import { atEnd, temporary } from '../../support/node.ts'
 

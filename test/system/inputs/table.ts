@@ -2,9 +2,14 @@
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { type Context, definePlugin, operation, type Store } from '../../../engine/plugin.ts'
-import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD } from '../../../engine/calls/internal.ts'
-import type { StoreOperation } from '../../../engine/calls/operation.ts'
-import { StoreMethods } from '../../../engine/calls/store-methods.ts'
+import {
+  INVOKE,
+  INVOKE_METHOD,
+  INVOKE_PLUGIN,
+  IS_BUILTIN_METHOD,
+} from '../../../engine/calls/store/internal.ts'
+import type { StoreOperation } from '../../../engine/calls/store/store-operation.ts'
+import { StoreMethods } from '../../../engine/calls/store/store-methods.ts'
 import type { Concord } from '../../../runtime/index.ts'
 import { fileNode, temporary } from '../../support/node.ts'
 import { configWith } from '../rights/fixture.ts'

@@ -1,7 +1,7 @@
 /** The operations of the store, and the operations and methods of the built-in plugins, from their declarations. */
 import assert from 'node:assert/strict'
 import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
-import { storeOperations } from '../../../engine/calls/store-methods.ts'
+import { storeOperations } from '../../../engine/calls/store/store-methods.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { callByName } from '../../../runtime/testing/conformance/beside/samples.ts'

@@ -11,7 +11,7 @@ import {
 } from '../../../engine/plugin.ts'
 import type { AnyDefinition } from '../../../engine/plugin-host/definition.ts'
 import type { Effect } from '../../../core/api/operations.ts'
-import { storeOperations } from '../../../engine/calls/store-methods.ts'
+import { storeOperations } from '../../../engine/calls/store/store-methods.ts'
 import type { SendOutcome } from '../../../plugins/event-stream/messages/protocol.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { Fixture } from './fixture.ts'

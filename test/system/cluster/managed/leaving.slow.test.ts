@@ -6,7 +6,7 @@ import { test } from 'node:test'
 
 import { AutopilotMembers } from '../../../../engine/raft-driver/managed/autopilot-members.ts'
 import type { Presence } from '../../../../engine/raft-driver/managed/presence-messages.ts'
-import { CONTROL } from '../../../../engine/calls/internal.ts'
+import { CONTROL } from '../../../../engine/calls/store/internal.ts'
 import type { Concord } from '../../../../runtime/index.ts'
 import type { OpenNode } from '../../../../runtime/lifecycle/embedded-node.ts'
 import { memoryPlace } from '../../../plugins/backup/memory-place.ts'

@@ -1,0 +1,215 @@
+/**
+ * Runs the store's own calls, such as `put` and `txn`, in their caller's order (call-order.ts).
+ *
+ *   call                             waits for the earlier calls on its keys   later calls wait until
+ *   a read                           never                                     (they do not wait)
+ *   a plain write                    before it starts                          it is proposed
+ *   a write with a value condition   before it starts, until they have ended   it has ended
+ *   a transaction function           before each read, and before its commit   its commit is proposed
+ *
+ * The keys of a transaction function are unknown until it commits, so it takes its place only then.
+ *
+ * Most plain writes have nothing to wait for, and take no place. A later call that reads their keys first finds them
+ * through unapplied-writes.ts.
+ */
+import { relay } from '../../node/waiters.ts'
+import type { OptimisticOrder } from '../options/call-options.ts'
+import type { UnfinishedCalls } from './unfinished-calls.ts'
+import type { CallOrder, Place, PlaceRules } from '../order/call-order.ts'
+import { type MethodCall, copyOf, run, runLate, touchesOf, withOrder } from './method-call.ts'
+import type { Touches } from '../order/overlaps.ts'
+import type { Steps } from '../order/steps.ts'
+import {
+  deletedKeysOfTxn,
+  keysOfTxn,
+  releasesRecord,
+  touchesOfCall,
+  withUniquePrefixes,
+} from '../order/touches.ts'
+import type { UnappliedWrites } from '../order/unapplied-writes.ts'
+
+/** Marks the options of a read that a client makes for a transaction function, which runs in that client. */
+export const FOLLOWS_WRITES = Symbol('followsWrites')
+
+/** In the options of a client's commit, the function that releases its locks on keys. An earlier call may need them. */
+export const BEFORE_WAIT = Symbol('beforeWait')
+
+/** What the order needs of the store on which a call is made. `StoreContext` explains the fields. */
+interface OrderedStore {
+  readonly order: CallOrder | undefined
+  readonly scope: { readonly steps: Steps | undefined } | undefined
+  readonly unapplied: UnappliedWrites
+  readonly unfinished: UnfinishedCalls | undefined
+}
+
+/** Runs a call as soon as it cannot overtake an earlier one. It may throw synchronously. */
+export function runInOrder(store: OrderedStore, method: MethodCall): Promise<unknown> {
+  const { order, scope } = store
+  const isRead = !isWrite(method)
+  if (scope?.steps?.isChecked === true) scope.steps.check(touchesOf(method), isRead)
+  if (isRead) return FOLLOWS_WRITES in method.call.options ? readAfterWrites(store, method) : run(method)
+  if (typeof method.first === 'function') return countAsUnfinished(store, runTxnFunction(store, method))
+  if (hasValueCondition(method)) return countAsUnfinished(store, runConditional(store, method))
+  if (order === undefined || order.isIdle) return runDirect(store, method)
+
+  const rules = rulesOfWrite(method, touchesOf(method), method.operation.deletedKeys?.(method.first))
+  if (!order.mustWait(rules.follows())) return runDirect(store, method)
+  const { [BEFORE_WAIT]: beforeWait } = method.call.options as { [BEFORE_WAIT]?: () => void }
+  beforeWait?.()
+  const copy = copyOf(method)
+  const result = proposeLater(order, rules, copy, () => runLate(copy))
+  return countAsUnfinished(store, result)
+}
+
+const isWrite = ({ operation, first }: MethodCall): boolean =>
+  (operation.reportedAs?.(first) ?? operation).effect === 'write' && operation.hasWrites?.(first) !== false
+
+const hasValueCondition = ({ call: { options } }: MethodCall): boolean =>
+  options['condition'] !== undefined || options['expected'] !== undefined
+
+const countAsUnfinished = ({ unfinished }: OrderedStore, result: Promise<unknown>): Promise<unknown> =>
+  unfinished === undefined ? result : unfinished.write(result)
+
+// -------------------------------------------------------------------------------------- plain writes
+
+function rulesOfWrite(
+  { backend, call }: MethodCall,
+  keys: Touches,
+  deletedKeys: readonly string[] = [],
+): PlaceRules {
+  const holds = touchesOfCall(keys, call)
+  if (deletedKeys.some((key) => releasesRecord(backend, key))) return { follows: () => undefined, holds }
+  return { follows: () => withUniquePrefixes(holds, backend.log.machine), holds }
+}
+
+/** Runs a plain write that needs no place. This is the common case. */
+function runDirect(store: OrderedStore, method: MethodCall): Promise<unknown> {
+  // A write is "postponed" if it cannot be proposed yet, for example because of a plugin's slow hook. `run` cannot
+  // return that fact without an allocation for every write. But it postpones synchronously, so the count shows it.
+  const { postponedWrites } = method.backend.writeState
+  const postponedBefore = postponedWrites.total
+  const result = run(method)
+  const wasPostponed = postponedWrites.total > postponedBefore
+  if (!wasPostponed) return relay(result, store.unapplied.beginDirect(touchesOf(method)))
+  // In the shared list, a postponed write would delay the readers of all other keys in that list.
+  return countAsUnfinished(store, holdKeys(store, method, result))
+}
+
+/** Takes a place, and calls `propose` when the earlier calls that `rules` name have proposed their writes. */
+async function proposeLater<R>(
+  order: CallOrder,
+  rules: PlaceRules,
+  { call, first, second }: MethodCall,
+  propose: () => Promise<R>,
+): Promise<R> {
+  const place = order.take(rules)
+  try {
+    await order.waitWithArguments(place, call, [first, second])
+    const result = propose()
+    place.markProposed()
+    return await result
+  } finally {
+    place.end()
+  }
+}
+
+/** Makes later calls that read the write's keys wait until it has ended, unless the write may be waiting for them. */
+function holdKeys<R>(store: OrderedStore, method: MethodCall, result: Promise<R>): Promise<R> {
+  // A plugin's write waits for the `write` hooks, and a hook may use that plugin's store.
+  const servesManyCallers = store.order === undefined && store.scope === undefined
+  if (servesManyCallers && method.backend.admission.values.hasWriteHooks) return result
+  return store.unapplied.holdUntilEnded(touchesOf(method), result)
+}
+
+// -------------------------------------------------------------------------------------- calls that read first
+
+/** Runs a `putIf` or `deleteIf` with `expected` or `condition`. After a conflict, it reads and writes again. */
+function runConditional(store: OrderedStore, method: MethodCall): Promise<unknown> {
+  if (store.order !== undefined) return runConditionalInPlace(store.order, method)
+  const waitToRead = store.unapplied.soFar(method.call)
+  return holdKeys(store, method, asStep(store, run(withOrder(method, { waitToRead }))))
+}
+
+async function runConditionalInPlace(order: CallOrder, method: MethodCall): Promise<unknown> {
+  const { place, commit } = takeConditionalPlace(order, method)
+  try {
+    if (place.mayStart) return await runLate(withOrder(method, { commit }))
+    const copy = copyOf(method)
+    await order.waitWithArguments(place, copy.call, [copy.first, copy.second, copy.call.options['expected']])
+    return await runLate(withOrder(copy, { commit }))
+  } finally {
+    place.end()
+  }
+}
+
+interface ConditionalPlace {
+  readonly place: Place
+  readonly commit: OptimisticOrder['commit']
+}
+
+/**
+ * A conditional write holds its key until it has ended. Under a unique index, its commit also waits for the writes to
+ * other keys of that index, and they wait for its commit. They need not wait for its end, and its read need not wait for
+ * them. Otherwise a burst of such writes would need one round trip for each.
+ */
+function takeConditionalPlace(order: CallOrder, method: MethodCall): ConditionalPlace {
+  const { backend, call, first } = method
+  const holds = touchesOfCall(touchesOf(method), call)
+  const waitToCommit = order.soFar(call)
+  const place = order.take({ follows: () => holds, holds, readsFirst: true })
+  const follows = (): Touches => withUniquePrefixes(holds, backend.log.machine)
+  // A call that has to wait may be waiting for the creation of a unique index.
+  if (place.mayStart && follows() === holds) return { place, commit: undefined }
+
+  // As a read, the key goes on holding up the writes to itself, but not those to the rest of the index.
+  const reader = order.take({ follows: () => [], holds: [{ key: first as string, isRead: true }] })
+  const end = (): void => {
+    place.end()
+    reader.end()
+  }
+  const commit: OptimisticOrder['commit'] = async (_, propose, beforeWait) => {
+    if (follows() === holds) return propose()
+    const earlierWrites = waitToCommit(follows())
+    if (earlierWrites !== undefined) {
+      beforeWait()
+      await earlierWrites
+    }
+    const result = propose()
+    place.markProposed()
+    return result
+  }
+  return { place: { ...place, end }, commit }
+}
+
+function runTxnFunction(store: OrderedStore, method: MethodCall): Promise<unknown> {
+  const { order, unapplied } = store
+  const waitToRead = unapplied.soFar(method.call)
+  if (order === undefined) return asStep(store, run(withOrder(method, { waitToRead })))
+
+  const commit: OptimisticOrder['commit'] = (request, propose, beforeWait) => {
+    if (order.isIdle) return propose()
+    const keys = keysOfTxn(request)
+    const rules = rulesOfWrite(method, keys, deletedKeysOfTxn(request))
+    const hasWrites = keys.some((key) => typeof key === 'string')
+    if (!hasWrites || !order.mustWait(rules.follows())) return propose()
+    beforeWait()
+    return proposeLater(order, rules, { ...method, first: request }, propose)
+  }
+  const ordered = withOrder(method, { waitToRead, commit })
+  // Before it starts, only its guard and its token are known.
+  const follows = touchesOfCall([], method.call)
+  if (follows?.length === 0 || !order.mustWait(follows)) return run(ordered)
+  return proposeLater(order, { follows: () => follows, holds: 'nothing' }, method, () => runLate(ordered))
+}
+
+/** If a plugin's operation has made this call, later calls wait for its end, because it may have to write again. */
+const asStep = ({ scope }: OrderedStore, result: Promise<unknown>): Promise<unknown> =>
+  scope?.steps === undefined ? result : result.finally(scope.steps.beginWrite())
+
+/** Runs a read with `FOLLOWS_WRITES` once the earlier writes to its keys have ended. */
+function readAfterWrites({ unapplied }: OrderedStore, method: MethodCall): Promise<unknown> {
+  const keys = touchesOf(method).map((touched) => (typeof touched === 'string' ? touched : touched.key))
+  const earlierWrites = unapplied.soFar(method.call)?.(keys)
+  if (earlierWrites === undefined) return run(method)
+  return earlierWrites.then(() => runLate(method))
+}
