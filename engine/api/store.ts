@@ -3,7 +3,7 @@
  * one running instance of Concord, and the nodes that form a cluster are its members.
  *
  * The interface is the same whether the node runs in this process (`open`) or in another one (`connect`), and for the
- * objects that `db.with` returns. `calls/kv.ts` implements it on the node's replicated log, and
+ * objects that `db.with` returns. `engine/calls/store/kv.ts` implements it on the node's replicated log, and
  * `runtime/client/remote-store.ts` implements it over a connection to a node.
  *
  * Methods that return promises never throw synchronously. They report every error by rejecting. Methods that return no

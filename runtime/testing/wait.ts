@@ -9,7 +9,7 @@
  * not do so.
  */
 import { sleep } from '../../core/base/time.ts'
-import { handleMethodOf } from '../../engine/calls/store/handle-methods.ts'
+import { handleMethodOf } from '../../engine/calls/store/special-methods.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import type { Simulation } from './simulation.ts'
 import type { ProcessEnd } from './process-end.ts'

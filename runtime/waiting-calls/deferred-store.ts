@@ -19,7 +19,8 @@ import { type Call, OPTIONS } from '../../engine/calls/options/call-options.ts'
 import { INVOKE, INVOKE_PLUGIN } from '../../engine/calls/store/internal.ts'
 import type { StoreOperation } from '../../engine/calls/store/store-operation.ts'
 import { ViewEntries } from '../../engine/calls/read/view-revision.ts'
-import type { PluginMethod, StoreMethods } from '../../engine/calls/store/store-methods.ts'
+import type { StoreMethods } from '../../engine/calls/store/store-methods.ts'
+import type { PluginMethod } from '../../engine/calls/options/option-names.ts'
 
 /** Where a call goes: to a real store, or to a `DeferredStore`. */
 export type Route = Pick<InstanceType<typeof StoreMethods>, typeof INVOKE | typeof INVOKE_PLUGIN | 'entries'>

@@ -1,7 +1,7 @@
 /**
  * Keeps writes in order while permissions change. A node admits (authorizes) a write by the permissions that it
  * knows, and notes their version, the permissions revision, in the command. If the permissions have changed by the time the
- * command is applied, it is refused. revocable-write.ts then authorizes the write again, and proposes it again to the
+ * command is applied, it is refused. write/revocable-write.ts then authorizes the write again, and proposes it again to the
  * replicated log.
  *
  * That could reorder writes. Suppose that write A is admitted at permissions revision 40, the permissions change, and write B is
@@ -12,7 +12,7 @@
  * together, the refused writes first. If each refused write were proposed again at once, a further change of permissions
  * could refuse an earlier write once more, and let a later write through.
  *
- * A node has one `PermissionsOrder`, which all its callers share. Only urgent writes (urgent-writes.ts) have their own.
+ * A node has one `PermissionsOrder`, which all its callers share. Only urgent writes (backend.ts) have their own.
  */
 import { inMicrotask } from '../../helpers/deferred.ts'
 import { ConcordError } from '../../../core/errors.ts'

@@ -13,6 +13,7 @@
 import type { Caller, CallRequest } from '../../../core/api/hook-events.ts'
 import type {
   Consistency,
+  Key,
   EntriesOptions,
   IncrementOptions,
   PutOptions,
@@ -27,7 +28,7 @@ import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import { AbortError, ConcordError } from '../../../core/errors.ts'
 import type { Guards } from '../../../core/machine/index.ts'
 import type { StoreDefaults } from '../../api/store.ts'
-import type { CallRecord } from '../store/call-events.ts'
+import type { CallRecord } from './call-record.ts'
 import {
   OPTIONS,
   type OffPlugins,
@@ -36,7 +37,6 @@ import {
   unknownOption,
   withHint,
 } from './option-names.ts'
-import type { WaitToRead } from '../order/unapplied-writes.ts'
 import { checkGuard, combineGuards } from './guard.ts'
 
 export { OPTIONS, type OffPlugins }
@@ -112,6 +112,13 @@ export interface OptimisticOrder {
   readonly commit?:
     | (<R>(request: TxnRequest, propose: () => Promise<R>, beforeWait: () => void) => Promise<R>)
     | undefined
+}
+
+export interface WaitToRead {
+  /** Waits until certain writes to these keys have ended. Returns undefined if they have. Rejects like `TimedWaits.add`. */
+  (keys: readonly Key[]): Promise<void> | undefined
+  /** Whether one of those writes, to any key, is still in progress. */
+  isPending(): boolean
 }
 
 /** What is known of a call before its options are validated, if events are to report the call. */

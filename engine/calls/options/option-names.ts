@@ -8,7 +8,17 @@ import { describe } from '../../../core/base/arguments.ts'
 import { didYouMeanOption, optionElsewhere, secondsIn } from '../../../core/base/hints.ts'
 import { abridge, quote } from '../../../core/base/quote.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import type { PluginMethod } from '../store/store-methods.ts'
+
+/**
+ * What a store needs to offer a plugin's operation without having its code: the name of the plugin, and whether the
+ * operation returns a stream.
+ */
+export interface PluginMethod {
+  readonly plugin: string
+  readonly isStream: boolean
+  /** The stream is endless. Only a client that has not connected yet relies on this field. */
+  readonly isResumable?: boolean | undefined
+}
 
 const CALL_OPTIONS = ['timeoutMs', 'signal']
 const READ_OPTIONS = [...CALL_OPTIONS, 'consistency', 'minRevision']

@@ -7,7 +7,7 @@
  *
  *   argument                       sent by         result
  *   { [REPORT_LIMITS]: callback }  `limitsOf`      the same defaults; the callback gets the timeout and the signal
- *   { guard: NO_GUARD }            write/guard.ts  the defaults without their guards
+ *   { guard: NO_GUARD }            options/guard.ts  the defaults without their guards
  *   anything else                  the user        the argument, checked and merged over the defaults
  */
 import type { StoreDefaults } from '../../api/store.ts'

@@ -3,7 +3,7 @@
  * only if their revisions are unchanged. Otherwise it runs again. If 100 transactions change one key at once, 99 must
  * run again, then 98, and so on. With these locks they wait for each other instead, and the oldest call goes first.
  *
- * Each node and each client has one `KeyLocks`. optimistic.ts creates a `LockOwner` for each transaction, which
+ * Each node and each client has one `KeyLocks`. txn/optimistic.ts creates a `LockOwner` for each transaction, which
  * normally keeps its locks until it has committed. Transactions that only read a key do not wait for each other. The
  * oldest of them holds the lock, which keeps writers out, and the others run beside it.
  *
@@ -80,7 +80,7 @@ export class KeyLocks {
   readonly #maxWaiting: number
   /** Invariant: this is the total length of the `waiting` lists of all queues. */
   #waiting = 0
-  /** Counts how often a transaction, or a write with a condition, has had to run again. optimistic.ts increments it. */
+  /** Counts how often a transaction, or a write with a condition, has had to run again. txn/optimistic.ts increments it. */
   reruns = 0
   /**
    * The transactions that have lost a lock because their own code took too long, and have not ended or queued since.

@@ -16,7 +16,7 @@
  */
 import { ConcordError } from '../../../core/errors.ts'
 import { type Call, withGrace } from '../options/call-options.ts'
-import type { Backend } from '../store/store-operation.ts'
+import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { Overlaps, type Touches } from './overlaps.ts'
 import { asPromise } from '../../helpers/maybe-promise.ts'
 
@@ -32,8 +32,11 @@ export interface PendingWrite {
   readonly follows: () => Touches
 }
 
-/** The store on which a write is made. */
-type Origin = Pick<Backend, 'log' | 'lane'>
+/** The `Backend` of the store on which a write is made. */
+interface Origin {
+  readonly log: ReplicatedLog
+  readonly lane?: object | undefined
+}
 
 /**
  * Tells callers apart. A store that serves one caller has an object for this, `Backend.lane`. The callers of any other

@@ -3,8 +3,11 @@ import type { Touched } from '../../../core/api/operations.ts'
 import type { Key } from '../../../core/api/types.ts'
 import { type Machine, listGuards } from '../../../core/machine/index.ts'
 import type { Call } from '../options/call-options.ts'
-import type { Backend, UsedKey } from '../store/store-operation.ts'
+import type { Admission } from '../access/admission.ts'
 import type { Touches } from './overlaps.ts'
+
+/** A key that a call uses. Where a call both reads and writes, a plain string is a key that it writes. */
+export type UsedKey = Key | { readonly key: Key; readonly isRead: true }
 
 /**
  * Adds what every call reads. It reads the keys of its guards, so that the release of a lock does not pass it. And it
@@ -46,7 +49,7 @@ function writesBelow(touched: Key | Touched, indexPrefix: string): boolean {
  * Whether deleting this key releases a plugin's record, such as the ticket of a lock or the run of a schedule. Another
  * process then takes over, and must find all that the caller has written before. So such a delete follows all keys.
  */
-export const releasesRecord = ({ admission }: Pick<Backend, 'admission'>, key: Key): boolean =>
+export const releasesRecord = ({ admission }: { readonly admission: Admission }, key: Key): boolean =>
   admission.values.records.hidesWrite({ op: 'delete', key })
 
 /** Returns the keys that a `TxnRequest` reads and writes. It is not validated yet, so this ignores what is malformed. */

@@ -12,7 +12,7 @@ import { ConcordError } from '../../../core/errors.ts'
 import { type Keyspace, USERS, dueAt, find, keyAt } from '../../../core/machine/index.ts'
 import { dueSlots, keysInOrder } from '../../../core/machine/keyspace/keyspace.ts'
 import { type Call, throwIfAborted } from '../options/call-options.ts'
-import type { Backend } from '../store/store-operation.ts'
+import type { Backend } from '../backend.ts'
 
 /**
  * How many keys of its range `expireRange` checks in one step. The steps double from `first` to `most`. For each of

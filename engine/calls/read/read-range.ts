@@ -17,7 +17,7 @@ import { type Call, invalidOption, throwIfAborted } from '../options/call-option
 import { readPointOf } from '../access/deferred-check.ts'
 import { expireRange, isRecordDue } from './due-keys.ts'
 import { withCursor } from '../access/hidden-keys.ts'
-import type { Backend } from '../store/store-operation.ts'
+import type { Backend } from '../backend.ts'
 import { admitRead, entryOf } from './read.ts'
 import { memoryIn } from '../../node/read-memory.ts'
 import { STEP_MS } from './read-steps.ts'

@@ -24,7 +24,7 @@ import {
   recordOf,
 } from '../../../core/machine/index.ts'
 import { type Call, throwIfAborted } from '../options/call-options.ts'
-import type { Backend } from '../store/store-operation.ts'
+import type { Backend } from '../backend.ts'
 import type { Key } from '../../../core/api/types.ts'
 
 /** The most bytes of values, encoded but not compressed, that one call returns. */

@@ -14,7 +14,7 @@
  * counts its result against the node's memory budget for reads. Such a call may also have to wait for room there.
  */
 import type { Access, CallRequest } from '../../../core/api/hook-events.ts'
-import type { Consistency, Entry, Key } from '../../../core/api/types.ts'
+import type { Consistency, Entry, Key, Revision } from '../../../core/api/types.ts'
 import { TimeSlice } from '../../../core/base/time.ts'
 import { checkKey, openStored, uncompressedBytes } from '../../../core/codec/index.ts'
 import {
@@ -31,13 +31,28 @@ import type { Admission, Admitted } from '../access/admission.ts'
 import { type Call, throwIfAborted } from '../options/call-options.ts'
 import { readPointOf } from '../access/deferred-check.ts'
 import { expireKeys, isRecordDue } from './due-keys.ts'
-import type { Backend } from '../store/store-operation.ts'
+import type { Backend } from '../backend.ts'
 import { type ReadMemory, memoryIn } from '../../node/read-memory.ts'
 import { STEP_MS, answerBytes, checkAnswerBytes, needsSteps, readInSteps } from './read-steps.ts'
 import { toEntry } from './results.ts'
 import { noteRevision } from './view-revision.ts'
 import type { NodeSnapshot } from './node-snapshot.ts'
-import type { ComparedRead, KeyRevision } from '../txn/read-set.ts'
+
+/** A key, and the revision that it is expected to have. 0 means that the key is absent. */
+export interface KeyRevision {
+  readonly key: Key
+  readonly revision: Revision
+}
+
+/** The result of reading some keys, and comparing the revisions of others, at one moment. */
+export interface ComparedRead {
+  /** One for each key that was read, in order. Undefined for an absent key. */
+  readonly entries: readonly (Entry | undefined)[]
+  /** The revision of the store at that moment. */
+  readonly revision: Revision
+  /** The first compared key that had another revision than expected, if there was one. */
+  readonly changed: Key | undefined
+}
 
 type Log = Backend['log']
 

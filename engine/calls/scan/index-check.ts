@@ -6,7 +6,7 @@
  * of 'Oslo' in an index on `city` would then miss keys. So a scan may use an index only if the taps leave the indexed
  * fields as they are stored. Such an index is called sound.
  *
- * New writes have their own check (write/transformed-writes.ts), but some values bypass it. They come from a restore,
+ * New writes have their own check (access/transformed-writes.ts), but some values bypass it. They come from a restore,
  * from a node that did not know the index yet, or from the time before a plugin was turned on. So an `IndexCheck` runs
  * the taps on all values under the index's prefix, in short steps. It checks each value once, and again after the value
  * has changed.

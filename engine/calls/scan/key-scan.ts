@@ -40,7 +40,7 @@ import {
 } from '../../../core/machine/index.ts'
 import { indexCheckOf, maxCheckSteps } from './index-check.ts'
 import { KeyRuns } from './key-runs.ts'
-import type { Backend } from '../store/store-operation.ts'
+import type { Backend } from '../backend.ts'
 import { admitRange } from '../read/read-range.ts'
 import { isInRange } from '../read/due-keys.ts'
 import type { ReadMemory } from '../../node/read-memory.ts'

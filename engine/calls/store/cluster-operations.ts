@@ -28,7 +28,8 @@ import { type RetireDone, USERS, encodeSliceRetire } from '../../../core/machine
 import type { AdminRequest, AdminResult } from '../../node/admin.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { restrictedMember, restrictedStatus } from '../access/hidden-keys.ts'
-import { storeOperation, type Backend, type StoreOperation } from './store-operation.ts'
+import { storeOperation, type StoreOperation } from './store-operation.ts'
+import type { Backend } from '../backend.ts'
 import { cannotBeGuarded } from '../options/guard.ts'
 
 const ADMIN = [{ permission: 'admin' }] as const

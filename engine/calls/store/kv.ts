@@ -43,7 +43,8 @@ import { readAccess } from '../read/read.ts'
 import type { ReadHooks } from './read-hooks-of.ts'
 import { ViewEntries } from '../read/view-revision.ts'
 import { type KvParts, StoreContext } from './store-context.ts'
-import { type PluginMethod, StoreMethods } from './store-methods.ts'
+import { StoreMethods } from './store-methods.ts'
+import type { PluginMethod } from '../options/option-names.ts'
 import type { KeyLocks } from '../order/key-locks.ts'
 
 export class Kv extends StoreMethods {

@@ -5,7 +5,9 @@
 import { nameKeyIn } from '../../../core/base/arguments.ts'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import type { Call, OptimisticOrder } from '../options/call-options.ts'
-import type { Backend, StoreOperation, UsedKey } from './store-operation.ts'
+import type { StoreOperation } from './store-operation.ts'
+import type { UsedKey } from '../order/touches.ts'
+import type { Backend } from '../backend.ts'
 
 export interface MethodCall {
   readonly backend: Backend

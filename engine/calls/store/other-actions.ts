@@ -5,7 +5,8 @@
 import type { Access } from '../../../core/api/hook-events.ts'
 import type { CallOptions } from '../../../core/api/types.ts'
 import { type Admitted, admitLinearizably } from '../access/admission.ts'
-import { type BegunCall, type CalledVerb, callRecord } from './call-events.ts'
+import type { BegunCall } from './call-events.ts'
+import { type CalledVerb, callRecord } from '../options/call-record.ts'
 import { OPTIONS } from '../options/call-options.ts'
 import type { StoreContext } from './store-context.ts'
 

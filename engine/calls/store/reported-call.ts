@@ -13,14 +13,8 @@ import type { Caller } from '../../../core/api/hook-events.ts'
 import type { Observer } from '../../node/waiters.ts'
 import type { CoreEvent } from '../../../core/telemetry.ts'
 import type { FollowedCall } from '../../../core/tracing.ts'
-import {
-  type CallEvents,
-  type CallRecord,
-  callRecord,
-  codeOf,
-  recordChanges,
-  revisionIn,
-} from './call-events.ts'
+import { type CallEvents, codeOf } from './call-events.ts'
+import { type CallRecord, callRecord, recordChanges, revisionIn } from '../options/call-record.ts'
 import type { Call, CopiedOptions } from '../options/call-options.ts'
 import { isExpiring } from '../options/ttl.ts'
 import type { StoreOperation } from './store-operation.ts'

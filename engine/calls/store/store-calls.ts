@@ -1,5 +1,5 @@
 /**
- * Runs the store's own calls, such as `put` and `txn`, in their caller's order (call-order.ts).
+ * Runs the store's own calls, such as `put` and `txn`, in their caller's order (order/call-order.ts).
  *
  *   call                             waits for the earlier calls on its keys   later calls wait until
  *   a read                           never                                     (they do not wait)
@@ -10,7 +10,7 @@
  * The keys of a transaction function are unknown until it commits, so it takes its place only then.
  *
  * Most plain writes have nothing to wait for, and take no place. A later call that reads their keys first finds them
- * through unapplied-writes.ts.
+ * through order/unapplied-writes.ts.
  */
 import { relay } from '../../node/waiters.ts'
 import type { OptimisticOrder } from '../options/call-options.ts'

@@ -16,7 +16,8 @@ import { realSignal } from '../../helpers/joined-signal.ts'
 import type { CoreEvent } from '../../../core/telemetry.ts'
 import type { FollowedCall } from '../../../core/tracing.ts'
 import type { StoreDefaults } from '../../api/store.ts'
-import { type CallEvents, callRecord } from './call-events.ts'
+import type { CallEvents } from './call-events.ts'
+import { callRecord } from '../options/call-record.ts'
 import {
   type Call,
   type CallOrigin,
@@ -26,7 +27,8 @@ import {
   checkCall,
   mergeOptions,
 } from '../options/call-options.ts'
-import type { Backend, StoreOperation } from './store-operation.ts'
+import type { StoreOperation } from './store-operation.ts'
+import { type Backend, urgentBackend } from '../backend.ts'
 import type { CallOrder } from '../order/call-order.ts'
 import type { Steps } from '../order/steps.ts'
 import { UnappliedWrites } from '../order/unapplied-writes.ts'
@@ -35,7 +37,6 @@ import { type CalledOn, ReportedCall } from './reported-call.ts'
 import { checkDefaults } from '../options/store-defaults.ts'
 import type { UnfinishedCalls } from './unfinished-calls.ts'
 import type { HoldAnswer } from './held-answers.ts'
-import { urgentBackend } from '../write/urgent-writes.ts'
 
 /** What a store needs from its node. All stores that are derived from one store share its parts. */
 export interface KvParts extends Omit<Backend, 'lane'> {

@@ -16,25 +16,14 @@
 import type { OffPlugins } from '../options/call-options.ts'
 import { clusterOperations } from './cluster-operations.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { type HandleMethod, handleMethodOf } from './handle-methods.ts'
+import { type HandleMethod, handleMethodOf, waitingMethodOf } from './special-methods.ts'
 import { keyOperations, runTxn, txn } from './key-operations.ts'
 import type { StoreOperation } from './store-operation.ts'
 import type { Cluster, Store } from '../../api/store.ts'
 import { quote } from '../../../core/base/quote.ts'
 import { joined } from '../../helpers/surplus-options.ts'
 import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD } from './internal.ts'
-import { waitingMethodOf } from './waiting-methods.ts'
-
-/**
- * What a store needs to offer a plugin's operation without having its code: the name of the plugin, and whether the
- * operation returns a stream.
- */
-export interface PluginMethod {
-  readonly plugin: string
-  readonly isStream: boolean
-  /** The stream is endless. Only a client that has not connected yet relies on this field. */
-  readonly isResumable?: boolean | undefined
-}
+import type { PluginMethod } from '../options/option-names.ts'
 
 type Method = (...args: unknown[]) => unknown
 

@@ -3,39 +3,13 @@
  * and the events are derived from the declaration; see store-methods.ts. The store's calls on keys are in
  * key-operations.ts, those on the cluster in cluster-operations.ts.
  */
-import type { Effect, StatusReader } from '../../../core/api/operations.ts'
+import type { Effect } from '../../../core/api/operations.ts'
 import type { Consistency, Key } from '../../../core/api/types.ts'
-import type { Status } from '../../../core/api/status.ts'
-import type { Clock } from '../../../core/base/time.ts'
-import type { Budget } from '../../../core/machine/index.ts'
-import type { ReplicatedLog } from '../../node/replicated-log.ts'
-import type { TelemetryEvents } from '../../../core/telemetry.ts'
-import type { AccessMonitor } from '../access/access-monitor.ts'
-import type { Admission } from '../access/admission.ts'
-import type { CallRecord, Called } from './call-events.ts'
+import type { Backend } from '../backend.ts'
 import { type Call, OPTIONS } from '../options/call-options.ts'
-import type { KeyLocks } from '../order/key-locks.ts'
-import type { WriteState } from '../backend.ts'
-
-/** What the calls of a store use of their node. Reads, writes and transactions are functions over this record. */
-export interface Backend {
-  readonly log: ReplicatedLog
-  readonly clock: Clock
-  readonly admission: Admission
-  readonly writeState: WriteState
-  readonly monitor: AccessMonitor
-  /** The memory budget of the iterators of all stores on this node. */
-  readonly iterators: Budget
-  /** The queues of the transactions of all stores on this node. */
-  readonly keyLocks: KeyLocks
-  /** Identifies the caller in write/postponed-writes.ts. Undefined for a store that serves many callers. */
-  readonly lane?: object | undefined
-  /** See write/urgent-writes.ts. */
-  readonly isUrgent?: true | undefined
-  readonly status: (reader: StatusReader) => Status
-  /** See `Cluster.leave`. */
-  readonly leave: (call: Call) => Promise<void>
-}
+import type { CallRecord, Called } from '../options/call-record.ts'
+import type { UsedKey } from '../order/touches.ts'
+import type { ApiEvent } from './call-events.ts'
 
 /**
  * What a parameter holds: plain data, a value of the user's, or records with values in them. `optional`: data that a
@@ -57,11 +31,6 @@ export type ResultKind =
   | 'conditional'
   | 'increment'
   | 'txn'
-
-export type ApiEvent = Extract<keyof TelemetryEvents, `api.${string}`>
-
-/** A key that a call uses. Where a call both reads and writes, a plain string is a key that it writes. */
-export type UsedKey = Key | { readonly key: Key; readonly isRead: true }
 
 export interface StoreOperation {
   /** The method, `put` or `cluster.members`, and its name on the wire and in events. */

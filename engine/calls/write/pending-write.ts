@@ -1,10 +1,10 @@
 /**
- * Connects a `RequestedWrite` to the postponed writes (postponed-writes.ts), which know of a write only who makes it
+ * Connects a `RequestedWrite` to the postponed writes (order/postponed-writes.ts), which know of a write only who makes it
  * and which keys it touches.
  */
 import { channelOfWrites } from '../../helpers/message-keys.ts'
 import type { Call } from '../options/call-options.ts'
-import type { Backend } from '../store/store-operation.ts'
+import type { Backend } from '../backend.ts'
 import type { Touches } from '../order/overlaps.ts'
 import { releasesRecord, touchesOfCall, withUniquePrefixes } from '../order/touches.ts'
 import type { BareCommand, PendingCommand } from './bare-command.ts'

@@ -17,7 +17,7 @@ import { callOf, decodeCommand, encodeInto, opsOf } from '../../../core/machine/
 import { unlessCompacted } from '../../../core/machine/compacted.ts'
 import { errorAfterEffect } from '../../node/waiters.ts'
 import type { Call } from '../options/call-options.ts'
-import type { Backend } from '../store/store-operation.ts'
+import type { Backend } from '../backend.ts'
 import { fingerprintOf } from './copied-values.ts'
 import { mayHideFirstResult, operationFingerprint, recordedResult } from './first-result.ts'
 import type { RequestedWrite } from './requested-write.ts'

@@ -13,14 +13,14 @@
  * refused, admitted again at revision 41, and applied. Its caller notices only a delay.
  *
  * The callers are propose-write.ts and, for the writes of a plugin to its own space (its private keys),
- * engine/plugin-host/state/space-proposals.ts. permissions-order.ts keeps later writes from overtaking a refused write.
+ * engine/plugin-host/state/space-proposals.ts. access/permissions-order.ts keeps later writes from overtaking a refused write.
  */
 import { lateRejection } from '../../helpers/late-rejection.ts'
 import type { Writer } from '../../../core/codec/bytes.ts'
 import type { Call } from '../options/call-options.ts'
 import type { Admitted, Admission } from '../access/admission.ts'
 import { deferredCheckIn } from '../access/deferred-check.ts'
-import type { Backend } from '../store/store-operation.ts'
+import type { Backend } from '../backend.ts'
 import type { ErrorCode } from '../../../core/errors.ts'
 import type { CallRequest } from '../../../core/api/hook-events.ts'
 import { hiddenViolation } from '../access/hidden-keys.ts'

@@ -1,7 +1,7 @@
 /** Tests whether a call of a plugin's operation keeps to the keys that it has declared in `touches`. */
 import type { Touched } from '../../../core/api/operations.ts'
 import type { Key } from '../../../core/api/types.ts'
-import type { UsedKey } from '../../calls/store/store-operation.ts'
+import type { UsedKey } from '../../calls/order/touches.ts'
 
 /**
  * Tests the keys of one call of the store. An object stands for a key that is read. A string stands for a key that is

@@ -6,11 +6,10 @@
  * begun are proposed (handed to the log).
  */
 import type { Touched } from '../../../core/api/operations.ts'
-import type { UsedKey } from '../../calls/store/store-operation.ts'
 import type { CallOrder, Place } from '../../calls/order/call-order.ts'
 import type { Touches } from '../../calls/order/overlaps.ts'
 import type { MarkProposed, Steps } from '../../calls/order/steps.ts'
-import { touchesOfCall, withUniquePrefixes } from '../../calls/order/touches.ts'
+import { touchesOfCall, withUniquePrefixes, type UsedKey } from '../../calls/order/touches.ts'
 import type { ValidCall } from './call-admission.ts'
 import { type KeysTest, keysTestOf } from './declared-keys.ts'
 import { declaredTouches } from './operation-order.ts'

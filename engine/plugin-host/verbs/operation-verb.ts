@@ -21,7 +21,7 @@ import type { Operation } from '../operations/operation.ts'
 import { type Field, isRequired, kebab, remoteFields } from '../operations/input-fields.ts'
 import { toleratedFields } from '../operations/operation-input.ts'
 import { addPluginMethod, callPlugin, callWaitingMethod } from '../../calls/store/store-methods.ts'
-import { waitingMethodOf } from '../../calls/store/waiting-methods.ts'
+import { waitingMethodOf } from '../../calls/store/special-methods.ts'
 
 /**
  * Returns all verbs of a plugin, hand-written and derived, in the order in which the help lists them. That is the order

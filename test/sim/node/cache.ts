@@ -1,6 +1,6 @@
 /** Applications that read, fill and invalidate two caches, in the process of every node. No read may be stale. */
 import { ConcordError } from '../../../core/errors.ts'
-import { addHandleMethods } from '../../../engine/calls/store/handle-methods.ts'
+import { addHandleMethods } from '../../../engine/calls/store/special-methods.ts'
 import { builtins } from '../../../plugins/index.ts'
 import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import type { Stream } from '../../../runtime/testing/prng.ts'
