@@ -1,7 +1,7 @@
 /**
  * The stored functions that append an entry to the log. log-functions.ts describes the log, and defines the terms.
  *
- * Appends take turns under the store's lock, and each holds it until its commit is on the disk. With many processes,
+ * Appends run one at a time under the store's lock, and each holds it until its commit is on the disk. With many processes,
  * that would allow only one entry for each write to the disk. So a session that finds the lock taken puts its entry
  * into the table `inbox` before it waits. The first of these sessions to get the lock also appends the later entries
  * of the inbox, so that they share one commit (a "group commit"). The other sessions then find their entries in the log.

@@ -182,7 +182,7 @@ export const keyOperations: readonly StoreOperation[] = [
   storeOperation<Key>({
     name: 'delete',
     keys: keyIn,
-    deletedKeys: (key) => (typeof key === 'string' ? [key] : []),
+    deletedKeys: (name) => (typeof name === 'string' ? [name] : []),
     params: { key },
     options: OPTIONS.write,
     effect: 'write',
