@@ -146,8 +146,8 @@ export async function connectTo(
 }
 
 /**
- * Like `connectTo`, for callers that already know the data directory or the store in PostgreSQL. Without `builtins`, the
- * client lacks the methods of plugins.
+ * Like `connectTo`, for callers that already know the data directory or the store in PostgreSQL. Without `builtins`,
+ * the client lacks the methods of plugins.
  */
 export async function connectToDirectory(
   node: LocalNode,

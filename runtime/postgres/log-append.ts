@@ -1,10 +1,11 @@
 /**
  * The stored functions that append an entry to the log. log-functions.ts describes the log, and defines the terms.
  *
- * Appends run one at a time under the store's lock, and each holds it until its commit is on the disk. With many processes,
- * that would allow only one entry for each write to the disk. So a session that finds the lock taken puts its entry
- * into the table `inbox` before it waits. The first of these sessions to get the lock also appends the later entries
- * of the inbox, so that they share one commit (a "group commit"). The other sessions then find their entries in the log.
+ * Appends run one at a time under the store's lock, and each holds it until its commit is on the disk. With many
+ * processes, that would allow only one entry for each write to the disk. So a session that finds the lock taken puts
+ * its entry into the table `inbox` before it waits. The first of these sessions to get the lock also appends the later
+ * entries of the inbox, so that they share one commit (a "group commit"). The other sessions then find their entries in
+ * the log.
  *
  * For example, A holds the lock and commits entry 7, while B and then C arrive:
  *

@@ -64,8 +64,8 @@ export class ClientRequests {
   /** The highest id that has started, and the last one received that does not pass all others. See `ClosingNotice`. */
   readonly #closingIds = { lastId: 0, lastOrderedId: 0 }
   /**
-   * The requests that were cancelled or refused before they started, since the client last had little to read. They have left their
-   * queues, but their failures still take memory, so they need a limit of their own.
+   * The requests that were cancelled or refused before they started, since the client last had little to read. They
+   * have left their queues, but their failures still take memory, so they need a limit of their own.
    */
   #unreadCancellations = 0
   /** These two exist only while the session closes, once `writesAnswered` or `allAnswered` has had to wait. */

@@ -1,6 +1,6 @@
 /**
- * Accepts the calls of a store that cannot run them yet, and makes them later. For example, the node is restarting, or a
- * client is not connected. It has the same entry points as the real store, so a store in front of both only has to
+ * Accepts the calls of a store that cannot run them yet, and makes them later. For example, the node is restarting, or
+ * a client is not connected. It has the same entry points as the real store, so a store in front of both only has to
  * choose a `Route` for each call.
  *
  * Each call goes through three steps. Its arguments are copied, because the caller may change them meanwhile. It then

@@ -1,8 +1,8 @@
 /**
  * Keeps writes in order while permissions change. A node admits (authorizes) a write by the permissions that it
  * knows, and notes their version, the permissions revision, in the command. If the permissions have changed by the time the
- * command is applied, it is refused. write/revocable-write.ts then authorizes the write again, and proposes it again to the
- * replicated log.
+ * command is applied, it is refused. write/revocable-write.ts then authorizes the write again, and proposes it again to
+ * the replicated log.
  *
  * That could reorder writes. Suppose that write A is admitted at permissions revision 40, the permissions change, and write B is
  * admitted at revision 41. A is refused and proposed again, so it would be applied after B.

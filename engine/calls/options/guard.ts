@@ -6,8 +6,8 @@
  * A write can have several guards: its own, and those that its store has as defaults from `store.with({ guard })`. The
  * type `Guards` is the first guard, with any others in its field `outerGuards`.
  *
- * This file does the work before the write is proposed to the replicated log, mainly for call-options.ts and write/write.ts.
- * Whether the guards hold is decided later, when the state machine applies the write.
+ * This file does the work before the write is proposed to the replicated log, mainly for call-options.ts and
+ * write/write.ts. Whether the guards hold is decided later, when the state machine applies the write.
  */
 import type { Access } from '../../../core/api/hook-events.ts'
 import type { Store } from '../../api/store.ts'

@@ -8,9 +8,9 @@
  * for each other, and a write that has to wait for another counts as postponed too.
  *
  * Each caller has a "lane", which is a table of the keys of its postponed writes. A write waits there for the earlier
- * writes that it has to follow, by the rule of order/call-order.ts. Writes of different lanes never wait for each other.
- * So a client with invalid tokens delays no other client. And a hook function can write any key through its plugin's
- * store, even while the application's write of that key waits for the hook function.
+ * writes that it has to follow, by the rule of order/call-order.ts. Writes of different lanes never wait for each
+ * other. So a client with invalid tokens delays no other client. And a hook function can write any key through its
+ * plugin's store, even while the application's write of that key waits for the hook function.
  *
  * A node has one `PostponedWrites`. It keeps the lanes, and limits the time and the memory that waiting writes take.
  */
@@ -76,9 +76,9 @@ export class PostponedWrites {
   /**
    * Calls `prepare` at once, and then `propose` with its result.
    *
-   * If `prepare` returns no promise and the write need not wait, `propose` is called synchronously, so no later write can
-   * get in between. Otherwise the write takes its place in the lane before this method returns. It stays there until it
-   * is prepared and the earlier writes have left, or until the call times out.
+   * If `prepare` returns no promise and the write need not wait, `propose` is called synchronously, so no later write
+   * can get in between. Otherwise the write takes its place in the lane before this method returns. It stays there
+   * until it is prepared and the earlier writes have left, or until the call times out.
    *
    * @param bytes the memory that the write uses until it is proposed.
    * @throws `OVERLOADED` - the waiting writes use too much memory already. `prepare` was not called.

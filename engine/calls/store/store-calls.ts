@@ -149,8 +149,8 @@ interface ConditionalPlace {
 
 /**
  * A conditional write holds its key until it has ended. Under a unique index, its commit also waits for the writes to
- * other keys of that index, and they wait for its commit. They need not wait for its end, and its read need not wait for
- * them. Otherwise a burst of such writes would need one round trip for each.
+ * other keys of that index, and they wait for its commit. They need not wait for its end, and its read need not wait
+ * for them. Otherwise a burst of such writes would need one round trip for each.
  */
 function takeConditionalPlace(order: CallOrder, method: MethodCall): ConditionalPlace {
   const { backend, call, first } = method

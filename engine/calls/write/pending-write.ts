@@ -1,6 +1,6 @@
 /**
- * Connects a `RequestedWrite` to the postponed writes (order/postponed-writes.ts), which know of a write only who makes it
- * and which keys it touches.
+ * Connects a `RequestedWrite` to the postponed writes (order/postponed-writes.ts), which know of a write only who makes
+ * it and which keys it touches.
  */
 import { channelOfWrites } from '../../helpers/message-keys.ts'
 import type { Call } from '../options/call-options.ts'

@@ -13,7 +13,8 @@
  * refused, admitted again at revision 41, and applied. Its caller notices only a delay.
  *
  * The callers are propose-write.ts and, for the writes of a plugin to its own space (its private keys),
- * engine/plugin-host/state/space-proposals.ts. access/permissions-order.ts keeps later writes from overtaking a refused write.
+ * engine/plugin-host/state/space-proposals.ts. access/permissions-order.ts keeps later writes from overtaking a refused
+ * write.
  */
 import { lateRejection } from '../../helpers/late-rejection.ts'
 import type { Writer } from '../../../core/codec/bytes.ts'

@@ -1,6 +1,6 @@
 /**
- * The place of one call of a plugin's operation in its caller's order (engine/calls/order/call-order.ts). The call waits
- * for the earlier calls on the keys that it declares in `touches`, and holds these keys until it ends.
+ * The place of one call of a plugin's operation in its caller's order (engine/calls/order/call-order.ts). The call
+ * waits for the earlier calls on the keys that it declares in `touches`, and holds these keys until it ends.
  *
  * A call that does not read first lets later writes follow sooner: when `run` has returned, and the writes that it has
  * begun are proposed (handed to the log).

@@ -2,11 +2,11 @@
  * Implements `db.publish` in the application's process. Messages must be committed once each and in the order of the
  * calls, even if the connection or the leader is lost while many of them are on their way.
  *
- * Each node or client has one `Publisher` for the application. A node has more for plugins (see `MethodContext.calledBy`).
- * A publisher numbers the messages, and sends them in batches to the operation
- * `pubsub.send` (send.ts). Several of these calls may be "in flight", that is, sent but not yet answered. Each message
- * names the number of the message before it, if that one is still unanswered. The store refuses a message if that
- * predecessor has not been applied, or if the message itself has been applied already (slice.ts).
+ * Each node or client has one `Publisher` for the application. A node has more for plugins (see
+ * `MethodContext.calledBy`). A publisher numbers the messages, and sends them in batches to the operation `pubsub.send`
+ * (send.ts). Several of these calls may be "in flight", that is, sent but not yet answered. Each message names the
+ * number of the message before it, if that one is still unanswered. The store refuses a message if that predecessor has
+ * not been applied, or if the message itself has been applied already (slice.ts).
  *
  * That makes "recovery" simple. After any failure, the publisher waits for its calls in flight, and then sends all
  * unanswered messages again, oldest first. Suppose that messages 1 to 3 are sent, and the connection breaks after 1 was
