@@ -27,8 +27,8 @@ async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}, 
   const port = Number(new URL(node.plugin('http').url!).port)
   const sockets = new Set<Socket>()
   let lost: Lost | undefined
-  /** Messages are lost only from the first request on that has this text. */
-  let awaited = ''
+  /** Messages are lost only after the client has sent one with each of these texts in it, the last of them included. */
+  let awaited: string[] = []
   let isCut = false
   let drops = 0
   const bytes = { requests: 0, answers: 0 }
@@ -41,8 +41,11 @@ async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}, 
     ] as const) {
       sockets.add(from.on('error', () => undefined).on('close', () => to.destroy()))
       from.on('data', (data) => (bytes[kind] += data.length))
-      from.on('data', (data) => kind === 'requests' && data.includes(awaited) && (awaited = ''))
-      from.on('data', (data) => (lost === kind && awaited === '' ? drops++ : to.write(data)))
+      from.on(
+        'data',
+        (data) => kind === 'requests' && awaited.length > 0 && data.includes(awaited[0]!) && awaited.shift(),
+      )
+      from.on('data', (data) => (lost === kind && awaited.length === 0 ? drops++ : to.write(data)))
     }
   })
   await once(proxy.listen(0, '127.0.0.1'), 'listening')
@@ -64,11 +67,11 @@ async function setUp(t: TestContext, options: { readonly lazy?: boolean } = {}, 
     kind: Lost,
     write: () => Promise<unknown>,
     meanwhile?: () => unknown,
-    from = '',
+    from: readonly string[] = [],
   ): Promise<unknown> {
     const before = drops
     lost = kind
-    awaited = from
+    awaited = [...from]
     const outcome = write().then(
       () => 'done',
       (error: { code: string; outcome: string }) => `${error.code}, ${error.outcome}`,
@@ -93,6 +96,8 @@ function sessionsOn(db: Store, options?: SessionStoreOptions) {
 }
 
 const ofRequest = (user: string): object => ({ user, save: () => undefined })
+/** A conditional write can be applied from the client's next message on, which says that the condition holds. */
+const verdictOn = (text: string): string[] => [text, '']
 const UNKNOWN = 'CONNECTION_LOST, unknown'
 
 for (const lost of ['requests', 'answers'] as const) {
@@ -128,7 +133,12 @@ for (const lost of ['requests', 'answers'] as const) {
       [regenerated, saving(of('first', 'bob')), 'done', 'carol'],
     ] as const) {
       await there.set('a', of('first', 'guest'))
-      const found = await interrupt(lost, () => here.compareAndSet('a', 'first', session), meanwhile, 'carol')
+      const found = await interrupt(
+        lost,
+        () => here.compareAndSet('a', 'first', session),
+        meanwhile,
+        verdictOn('carol'),
+      )
       assert.deepEqual([found, (await there.get('a'))?.user], [outcome, user])
     }
     let later: Promise<unknown> | undefined
@@ -136,11 +146,11 @@ for (const lost of ['requests', 'answers'] as const) {
       lost,
       () => here.compareAndSet('a', 'second', of('second', 'dave')),
       () => void (later = here.compareAndSet('a', 'second', of('second', 'guest'))),
-      'dave',
+      verdictOn('dave'),
     )
     await later
     assert.deepEqual([outcome, (await there.get('a'))?.user], ['done', 'guest'], 'saves keep their order')
-    // Here the read before the write is lost.
+    // Here the connection is lost before the verdict.
     assert.equal(await interrupt(lost, () => here.compareAndSet('a', 'second', of('second', 'ann'))), 'done')
   })
 }
