@@ -20,7 +20,6 @@ import type {
 import { copyOptions } from '../../../core/codec/copy-argument.ts'
 import type { LocalReads, StoreDefaults } from '../../api/store.ts'
 import { OPTIONS } from '../options/call-options.ts'
-import { calledStoreOf } from './called-store.ts'
 import { callerKeyOf } from './caller-key.ts'
 import { fastPut, fastRead } from './fast-paths.ts'
 import { runCall, runEntries } from './general-path.ts'
@@ -38,7 +37,6 @@ import { get, getEntry } from './key-operations.ts'
 import { localReads } from './local-reads.ts'
 import type { StoreOperation } from './store-operation.ts'
 import type { CallOrder } from '../order/call-order.ts'
-import type { CalledStore } from './plugin-calls.ts'
 import { readAccess } from '../read/read.ts'
 import type { ReadHooks } from './read-hooks-of.ts'
 import { ViewEntries } from '../read/view-revision.ts'
@@ -49,9 +47,8 @@ import type { KeyLocks } from '../order/key-locks.ts'
 
 export class Kv extends StoreMethods {
   readonly #context: StoreContext
-  // These two are built at their first use, because most stores never need them.
+  /** Built at its first use, because most stores never need it. */
   #local: LocalReads | undefined
-  #called: CalledStore | undefined
 
   /**
    * A node passes its parts, and the order of the caller's writes if there is one. A derived store passes a context.
@@ -101,8 +98,7 @@ export class Kv extends StoreMethods {
 
   /** Runs an operation of a plugin. */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, input: unknown): unknown {
-    this.#called ??= calledStoreOf(this.#context, (context) => new Kv(context))
-    return this.#context.parts.operations.invoke(name, method, copyOptions(input), this.#called)
+    return this.#context.parts.operations.invoke(name, method, copyOptions(input), this.#context)
   }
 
   override [IS_BUILTIN_METHOD](name: string): boolean | undefined {

@@ -28,11 +28,11 @@ import {
   mergeOptions,
 } from '../options/call-options.ts'
 import type { StoreOperation } from './store-operation.ts'
-import { type Backend, urgentBackend } from '../backend.ts'
+import type { Backend } from '../backend.ts'
 import type { CallOrder } from '../order/call-order.ts'
 import type { Steps } from '../order/steps.ts'
 import { UnappliedWrites } from '../order/unapplied-writes.ts'
-import type { MethodCalls, PassedWrites, PluginCalls } from './plugin-calls.ts'
+import type { MethodCalls, PluginCalls } from './plugin-calls.ts'
 import { type CalledOn, ReportedCall } from './reported-call.ts'
 import { checkDefaults } from '../options/store-defaults.ts'
 import type { UnfinishedCalls } from './unfinished-calls.ts'
@@ -66,7 +66,7 @@ export interface KvParts extends Omit<Backend, 'lane'> {
 
 /** The extra state of a scoped store, which serves one call of a plugin's operation. */
 interface Scope {
-  /** Called when something was written by the store, or may have been. */
+  /** Called when the store, or an operation that is called on it, has written something, or may have. */
   readonly onChange: () => void
   /** The name of the operation. */
   readonly within: string
@@ -95,6 +95,7 @@ export class StoreContext implements CalledOn {
   readonly scope: Scope | undefined
   readonly defaults: StoreDefaults
   readonly backend: Backend
+  readonly admission: Backend['admission']
   /** The caller's writes that have been started, but are not applied yet. */
   readonly unapplied: UnappliedWrites
   readonly events: CallEvents
@@ -113,6 +114,7 @@ export class StoreContext implements CalledOn {
     this.scope = scope
     this.defaults = defaults
     this.backend = backend ?? backendOf(parts, order)
+    this.admission = this.backend.admission
     this.unapplied = unapplied ?? order?.unapplied ?? new UnappliedWrites(parts.clock)
     this.events = parts.events
     this.caller = parts.rules.caller ?? 'application'
@@ -151,11 +153,8 @@ export class StoreContext implements CalledOn {
     return this.#derive({ parts: { ...this.parts, rules }, order: this.order })
   }
 
-  /** A scoped store. See `scopedStore` in plugin-calls.ts. */
-  forOperation(scope: Scope, defaults: StoreDefaults, passes: PassedWrites): StoreContext {
-    let { backend } = this
-    if (passes === 'all') backend = urgentBackend(backend)
-    else if (passes === 'postponed') backend = { ...backend, lane: {} }
+  /** A scoped store. `defaults` replace those of this store. They must be valid, because they are not checked. */
+  forOperation(scope: Scope, defaults: StoreDefaults, backend: Backend): StoreContext {
     return this.#derive({ scope, defaults, backend })
   }
 
@@ -199,7 +198,7 @@ export class StoreContext implements CalledOn {
     if (refusal !== undefined) throw refusal
     let call = checkCall(parts.rules, this.defaults, options, allowed, start)
     // Hook functions find the signal in the options.
-    const signal = this.backend.admission.hasForeignTaps ? realSignal(call.signal) : call.signal
+    const signal = this.admission.hasForeignTaps ? realSignal(call.signal) : call.signal
     if (signal !== call.signal) call = { ...call, options: { ...call.options, signal } }
     return this.backend.isUrgent === true ? Object.assign(call, { isUrgent: true }) : call
   }
@@ -216,7 +215,7 @@ export class StoreContext implements CalledOn {
    * runs the `authorize` hooks for this, without asking for any permission.
    */
   actorOf(operation: string, options: object | undefined): string | undefined {
-    const { admission } = this.backend
+    const { admission } = this
     if (admission.hasNoTaps) return undefined
     const record = callRecord({ name: operation, effect: 'read' }, this.caller)
     const mergedOptions = mergeOptions(this.defaults, options)
