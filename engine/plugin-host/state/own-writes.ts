@@ -11,7 +11,7 @@
  * What a write needs before it can be proposed: the space, or this version of the slice. Each has its own queue,
  * because a registration needs every member, and must not hold up writes that need only a majority.
  */
-type Prerequisite = 'space' | number
+export type Prerequisite = 'space' | number
 
 export class OwnWrites {
   /** The end of each queue that is not empty. It resolves when all writes in the queue have stopped waiting. */
