@@ -11,14 +11,14 @@
  */
 import { firstBatchMs } from '../../engine/helpers/first-batch.ts'
 import type { StoreDefaults } from '../../engine/api/store.ts'
-import type { CallOptions, Entries, EntriesOptions, Entry } from '../../core/api/types.ts'
+import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.ts'
 import type { Clock, Deadline } from '../../core/base/time.ts'
 import { copyArgument, copyOptions } from '../../core/codec/copy-argument.ts'
 import { OperationStream } from '../../engine/plugin-host/operations/operation-stream.ts'
 import { type Call, OPTIONS } from '../../engine/calls/options/call-options.ts'
 import { INVOKE, INVOKE_PLUGIN } from '../../engine/calls/store/internal.ts'
 import type { StoreOperation } from '../../engine/calls/store/store-operation.ts'
-import { ViewEntries } from '../../engine/calls/read/view-revision.ts'
+import { relayedEntries } from '../../engine/calls/read/view-revision.ts'
 import type { StoreMethods } from '../../engine/calls/store/store-methods.ts'
 import type { PluginMethod } from '../../engine/calls/options/option-names.ts'
 
@@ -145,33 +145,6 @@ export class DeferredStore implements Route {
     opening.catch(() => undefined)
     return stream
   }
-}
-
-/**
- * Wraps the iterator that `open` returns, and passes on its entries and its `revision`. `open` is called only on the
- * first `next`, because `db.entries()` on a node does not begin to read before then either.
- *
- * @param rethrow gets each error, and may throw another in its place.
- */
-export function relayedEntries<T>(
-  open: () => Entries<T> | Promise<Entries<T>>,
-  rethrow?: (error: unknown) => never,
-): Entries<T> {
-  return new ViewEntries<T>(async function* (view): AsyncGenerator<Entry<T>, undefined, undefined> {
-    try {
-      const opening = open()
-      const entries = opening instanceof Promise ? await opening : opening
-      for await (const entry of entries) {
-        view.revision = entries.revision
-        yield entry
-      }
-      view.revision = entries.revision
-      return undefined
-    } catch (error) {
-      rethrow?.(error)
-      throw error
-    }
-  })
 }
 
 /** Makes the real stream a source for the outer stream, which expects `revision` under the name `viewRevision`. */

@@ -62,3 +62,30 @@ export class ViewEntries<T> implements Entries<T> {
     await this.return()
   }
 }
+
+/**
+ * Wraps the iterator that `open` returns, and passes on its entries and its `revision`. `open` is called only on the
+ * first `next`, because `db.entries()` on a node does not begin to read before then either.
+ *
+ * @param rethrow gets each error, and may throw another in its place.
+ */
+export function relayedEntries<T>(
+  open: () => Entries<T> | Promise<Entries<T>>,
+  rethrow?: (error: unknown) => never,
+): Entries<T> {
+  return new ViewEntries<T>(async function* (view): AsyncGenerator<Entry<T>, undefined, undefined> {
+    try {
+      const opening = open()
+      const entries = opening instanceof Promise ? await opening : opening
+      for await (const entry of entries) {
+        view.revision = entries.revision
+        yield entry
+      }
+      view.revision = entries.revision
+      return undefined
+    } catch (error) {
+      rethrow?.(error)
+      throw error
+    }
+  })
+}

@@ -32,13 +32,14 @@ import {
   IS_BUILTIN_METHOD,
   READ_HOOKS,
 } from '../../../engine/calls/store/internal.ts'
+import { relayedEntries } from '../../../engine/calls/read/view-revision.ts'
 import type { Kv } from '../../../engine/calls/store/kv.ts'
 import type { StoreOperation } from '../../../engine/calls/store/store-operation.ts'
 import type { ReadHooks } from '../../../engine/calls/store/read-hooks-of.ts'
 import { StoreMethods } from '../../../engine/calls/store/store-methods.ts'
 import type { PluginMethod } from '../../../engine/calls/options/option-names.ts'
 import type { StreamInput } from '../../protocol/stream-position.ts'
-import { DeferredStore, type Route, relayedEntries } from '../../waiting-calls/deferred-store.ts'
+import { DeferredStore, type Route } from '../../waiting-calls/deferred-store.ts'
 import type { NodeControl } from '../node-control.ts'
 import { continuedStream } from './continued-stream.ts'
 import type { RestartingHandleState } from './handle-state.ts'
