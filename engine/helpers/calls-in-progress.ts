@@ -2,7 +2,7 @@
 export class CallsInProgress {
   size = 0
   #refusal: (() => Error) | undefined
-  #onIdle: (() => void) | undefined
+  #idle: PromiseWithResolvers<void> | undefined
 
   /** From now on `admit` and `begin` throw this error. */
   refuse(refusal: () => Error): void {
@@ -35,11 +35,13 @@ export class CallsInProgress {
   }
 
   end(): void {
-    if (--this.size === 0) this.#onIdle?.()
+    if (--this.size > 0) return
+    this.#idle?.resolve()
+    this.#idle = undefined
   }
 
-  /** Resolves when no call is in progress. For one caller. */
+  /** Resolves when no call is in progress. */
   async idle(): Promise<void> {
-    if (this.size > 0) await new Promise<void>((resolve) => (this.#onIdle = resolve))
+    if (this.size > 0) await (this.#idle ??= Promise.withResolvers()).promise
   }
 }
