@@ -19,7 +19,7 @@ import type { CallOptions, Entries, EntriesOptions } from '../../core/api/types.
 import { type LimitsRequest, REPORT_LIMITS } from '../../engine/private-interfaces/call-limits.ts'
 import { copyOptions } from '../../core/codec/copy-argument.ts'
 import { OPTIONS } from '../../engine/calls/options/call-options.ts'
-import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN, IS_BUILTIN_METHOD } from '../../engine/calls/store/internal.ts'
+import { INVOKE, INVOKE_METHOD, INVOKE_PLUGIN } from '../../engine/calls/store/internal.ts'
 import type { StoreOperation } from '../../engine/calls/store/store-operation.ts'
 import { StoreMethods } from '../../engine/calls/store/store-methods.ts'
 import type { PluginMethod } from '../../engine/calls/options/option-names.ts'
@@ -49,7 +49,7 @@ class LazyClientStore extends StoreMethods {
    *   unknown option, each call fails with that error.
    */
   constructor(connection: LazyConnection, limits: StoreDefaults, buildRemote: () => RemoteStore) {
-    super()
+    super(connection.methods)
     this.#connection = connection
     this.#limits = limits
     this.#buildRemote = buildRemote
@@ -117,10 +117,6 @@ class LazyClientStore extends StoreMethods {
   }
 
   // ------------------------------------------------------------------------------------ methods of plugins
-
-  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
-    return this.#connection.methods.isBuiltin(name)
-  }
 
   /** Calls a method of a plugin. Returns undefined if no method of that name is known. */
   override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {

@@ -29,7 +29,6 @@ import {
   INVOKE,
   INVOKE_METHOD,
   INVOKE_PLUGIN,
-  IS_BUILTIN_METHOD,
   KEY_LOCKS,
   READ_HOOKS,
 } from './internal.ts'
@@ -54,8 +53,9 @@ export class Kv extends StoreMethods {
    * A node passes its parts, and the order of the caller's writes if there is one. A derived store passes a context.
    */
   constructor(source: KvParts | StoreContext, order?: CallOrder) {
-    super()
-    this.#context = source instanceof StoreContext ? source : new StoreContext({ parts: source, order })
+    const context = source instanceof StoreContext ? source : new StoreContext({ parts: source, order })
+    super(context.parts.methods)
+    this.#context = context
   }
 
   // ------------------------------------------------------------------------------------ the store's own calls
@@ -99,10 +99,6 @@ export class Kv extends StoreMethods {
   /** Runs an operation of a plugin. */
   override [INVOKE_PLUGIN](name: string, method: PluginMethod, input: unknown): unknown {
     return this.#context.parts.operations.invoke(name, method, copyOptions(input), this.#context)
-  }
-
-  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
-    return this.#context.parts.methods?.isBuiltin(name)
   }
 
   override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {

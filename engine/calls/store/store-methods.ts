@@ -18,6 +18,7 @@ import { clusterOperations } from './cluster-operations.ts'
 import { ConcordError } from '../../../core/errors.ts'
 import { type HandleMethod, handleMethodOf, waitingMethodOf } from './special-methods.ts'
 import { keyOperations, runTxn, txn } from './key-operations.ts'
+import type { MethodCalls } from './plugin-calls.ts'
 import type { StoreOperation } from './store-operation.ts'
 import type { Cluster, Store } from '../../api/store.ts'
 import { quote } from '../../../core/base/quote.ts'
@@ -31,7 +32,13 @@ const GROUP = Symbol('group')
 
 abstract class Methods {
   /** Objects such as `db.cluster`, created on first access. */
-  #groups: Map<string, object> | undefined;
+  #groups: Map<string, object> | undefined
+  readonly #methods: MethodCalls | undefined
+
+  /** @param methods runs the methods of plugins. Without it, the store has none. */
+  constructor(methods?: MethodCalls) {
+    this.#methods = methods
+  }
 
   /** Runs a built-in call. The arguments are the call's parameters, followed by its options. Never throws. */
   abstract [INVOKE](
@@ -45,13 +52,17 @@ abstract class Methods {
   abstract [INVOKE_PLUGIN](name: string, method: PluginMethod, input: unknown): unknown
 
   /** Runs a plugin's method in this process. Returns undefined if the store has none of that name. Never throws. */
-  abstract [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined
+  [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
+    return this.#methods?.call(name, this as unknown as Store, args)
+  }
 
   /**
    * Whether this store's method of that name comes from a built-in plugin. False if another plugin's method replaces
    * it, and undefined if the store has neither.
    */
-  abstract [IS_BUILTIN_METHOD](name: string): boolean | undefined
+  [IS_BUILTIN_METHOD](name: string): boolean | undefined {
+    return this.#methods?.isBuiltin(name)
+  }
 
   /**
    * Returns a group such as `db.cluster` or `db.tokens`. Its methods are bound to this store, so they also work when
@@ -119,7 +130,7 @@ define('txn', function (this: Methods, requestOrFn, options) {
 })
 
 /** Has all methods of the store except `entries` and `with`, which subclasses implement. */
-export const StoreMethods = Methods as unknown as abstract new () => Methods & Store
+export const StoreMethods = Methods as unknown as abstract new (methods?: MethodCalls) => Methods & Store
 
 /**
  * Names that no operation of a plugin may have. They are the properties of stores, nodes and clients, and names that

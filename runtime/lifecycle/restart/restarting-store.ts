@@ -27,9 +27,7 @@ import {
   CALLER_KEY,
   CONTROL,
   INVOKE,
-  INVOKE_METHOD,
   INVOKE_PLUGIN,
-  IS_BUILTIN_METHOD,
   READ_HOOKS,
 } from '../../../engine/calls/store/internal.ts'
 import { relayedEntries } from '../../../engine/calls/read/view-revision.ts'
@@ -51,7 +49,7 @@ export class RestartingStore extends StoreMethods {
   #deferred: DeferredStore | undefined
 
   constructor(state: RestartingHandleState, defaults: StoreDefaults) {
-    super()
+    super(state.methods)
     this.#state = state
     this.#defaults = defaults
   }
@@ -178,14 +176,6 @@ export class RestartingStore extends StoreMethods {
       timeoutMs: firstBatchMs(name, rawInput, this.#defaults),
       open: (input) => this.#invokePlugin(name, method, input) as OperationStream,
     })
-  }
-
-  override [IS_BUILTIN_METHOD](name: string): boolean | undefined {
-    return this.#state.methods.isBuiltin(name)
-  }
-
-  override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
-    return this.#state.methods.call(name, this, args)
   }
 
   [READ_HOOKS](): ReadHooks {
