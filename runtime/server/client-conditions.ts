@@ -28,11 +28,12 @@ export class ClientConditions {
 
   /** Asks whether the condition of the request `id` holds. `forget` must follow when the request has ended. */
   ask(id: number, entry: Entry, memory: ReadMemory): Promise<boolean> {
-    // From here on, the output counts the value's memory.
-    memory.hold(-memory.bytes)
-    this.#output.sendQuestion(id, entry)
-    const { promise, resolve } = Promise.withResolvers<boolean>()
+    const { promise, resolve, reject } = Promise.withResolvers<boolean>()
     this.#questions.set(id, resolve)
+    // From here on, the output counts the value's memory.
+    const { bytes } = memory
+    memory.hold(-bytes)
+    this.#output.sendQuestion(id, entry, bytes, reject)
     this.#onAsked()
     return promise
   }
@@ -44,6 +45,6 @@ export class ClientConditions {
   }
 
   forget(id: number): void {
-    this.#questions.delete(id)
+    if (this.#questions.delete(id)) this.#output.withdraw(id)
   }
 }
