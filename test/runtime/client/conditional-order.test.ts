@@ -130,6 +130,7 @@ test('after a lost connection, the outcome is unknown only if the condition has 
 
 for (const [options, laterKey, isRepeated] of [
   [always, 'k', false],
+  [always, 'other', true],
   [{ expected: 2 }, 'k', false],
   [{ expected: 2 }, 'other', true],
 ] as const) {
@@ -150,6 +151,36 @@ for (const [options, laterKey, isRepeated] of [
     await (isRepeated ? conditional : assert.rejects(conditional, { code: 'CONNECTION_LOST' }))
     await put
     assert.deepEqual(methods.slice(2), isRepeated ? ['putIf', 'put'] : ['put'])
+  })
+}
+
+for (const [laterKey, isRepeated] of [
+  ['other', true],
+  ['k', false],
+] as const) {
+  const title = `putIf whose condition has held, lost after a put of '${laterKey}' has ${isRepeated ? 'passed it' : 'been sent'}`
+  test(`${title}, is ${isRepeated ? '' : 'not '}repeated`, async (t) => {
+    let attempts = 0
+    const question = { kind: KIND.page, head: { key: 'k', value: 0, revision: 1 }, values: ['old'] }
+    let conditionalId = 0
+    const loseAfterVerdict: Parameters<typeof fakeNode>[1] = ({ kind, id, head }, end, say) => {
+      const { method } = Object(head)
+      const succeed = (): void => say({ kind: KIND.answer, id, head: { ok: true, revision: 2 } })
+      if (kind === KIND.verdict) return end()
+      if (method === 'putIf' && ++attempts === 1) return void (conditionalId = id)
+      if (method !== 'put' && method !== 'putIf') return
+      if (isRepeated || conditionalId === 0) succeed()
+      if (conditionalId !== 0) say({ ...question, id: conditionalId })
+      conditionalId = 0
+    }
+    const dir = await fakeNode(t, loseAfterVerdict, undefined, { asksConditions: true })
+    await using db = await connect(dir, { lazy: true })
+    await db.ready()
+    const conditional = db.putIf('k', 1, { ...always, requestId: 'a' })
+    const put = db.put(laterKey, 2, { requestId: 'b' })
+    await (isRepeated ? conditional : assert.rejects(conditional, { code: 'CONNECTION_LOST' }))
+    await put
+    assert.equal(attempts, isRepeated ? 2 : 1)
   })
 }
 
