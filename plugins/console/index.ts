@@ -27,7 +27,9 @@ export const consolePlugin = definePlugin({
     const catchUp = ctx.telemetry.onLater('call.finished', (call) => history.add(call))
     ctx.reportsToMembers((): ConsoleReport => {
       catchUp()
-      return { atMs: ctx.clock.wallMs(), calls: history.samples(), disk: diskOf(ctx) }
+      const { role, voterSets } = ctx.figures().raft
+      const change = role === 'leader' && voterSets.length > 1 && { voterSets }
+      return { atMs: ctx.clock.wallMs(), calls: history.samples(), disk: diskOf(ctx), ...change }
     })
     const permissionsOf = permissionsIn(ctx)
     for (const route of [...pageRoutes, permissionsRoute(permissionsOf), saveRoute]) ctx.routes.add(route)

@@ -20,6 +20,8 @@ export interface ConsoleReport {
   readonly atMs: number
   /** Oldest first; the last one may be incomplete. Intervals without calls are left out. */
   readonly calls: readonly CallSample[]
+  /** The ids of the new and of the old voters. Only the leader reports them, and only while they change. */
+  readonly voterSets?: readonly (readonly string[])[]
   /** `dataBytes`: log, snapshot and change log. Null without a data directory, and until its volume is measured. */
   readonly disk: {
     readonly dataBytes: number

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { gzipSync } from 'node:zlib'
 import { definePlugin } from '../../../engine/plugin.ts'
 import { consoleUrlOf } from '../../../plugins/console/app/cluster/console-url.ts'
-import { alarmOf } from '../../../plugins/console/app/cluster/health.ts'
+import { alarmOf, quorumOf } from '../../../plugins/console/app/cluster/health.ts'
 import { seriesOf } from '../../../plugins/console/app/cluster/series.ts'
 import { CallHistory } from '../../../plugins/console/call-history.ts'
 import { type ConsoleReport, INTERVAL_MS, INTERVALS } from '../../../plugins/console/report.ts'
@@ -150,6 +150,7 @@ test('the alarm counts only voters, and a single one raises none', () => {
   /** A letter per member: a voter or learner that responds (v, l), is silent (V, L), or has stopped (s). */
   const titleOf = (letters: string, leader: string | null = 'n0/a'): string | undefined => {
     const members = letters.split('').map((letter, at) => ({
+      id: `n${at}/a`,
       name: `n${at}`,
       role: /l/i.test(letter) ? 'learner' : 'voter',
       state: /[VL]/.test(letter) ? null : { role: letter === 's' ? 'stopped' : 'follower' },
@@ -163,6 +164,28 @@ test('the alarm counts only voters, and a single one raises none', () => {
     assert.equal(titleOf(letters), 'The cluster tolerates no further failure.', letters)
   for (const letters of ['vV', 'vVVll', 'vvVV']) assert.equal(titleOf(letters, null), 'No quorum.', letters)
   for (const letters of ['', 'vvv', 'vvV']) assert.equal(titleOf(letters, null), 'No leader.', letters)
+})
+
+test('while the voters change, the smaller margin of the old and the new ones counts', () => {
+  const voterSets = [
+    ['a', 'b', 'c', 'd', 'e'],
+    ['a', 'b', 'c'],
+  ]
+  const spareWithout = (...silent: string[]): number => {
+    const stateOf = (id: string) =>
+      id === 'a' ? { role: 'leader', reports: { console: { voterSets } } } : { role: 'follower' }
+    const memberOf = (id: string) => ({
+      id,
+      name: id,
+      role: 'voter',
+      state: silent.includes(id) ? null : stateOf(id),
+    })
+    return quorumOf(voterSets[0]!.map(memberOf)).spare
+  }
+  assert.deepEqual(
+    [spareWithout(), spareWithout('b'), spareWithout('b', 'c'), spareWithout('d', 'e')],
+    [1, 0, -1, 0],
+  )
 })
 
 test('a member is linked only at a URL that leads to it', () => {

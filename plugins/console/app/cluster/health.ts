@@ -1,9 +1,13 @@
 /** Whether the store serves, and how many more voters it can lose. Without imports, so that it runs outside a browser. */
 
 interface Member {
+  readonly id: string
   readonly name: string
   readonly role: string
-  readonly state: { readonly role: string } | null
+  readonly state: {
+    readonly role: string
+    readonly reports?: { readonly console?: { readonly voterSets?: readonly (readonly string[])[] } }
+  } | null
 }
 
 interface Status {
@@ -17,17 +21,20 @@ interface Quorum {
   readonly voters: number
   /** The names of the voters that do not respond, or have stopped. */
   readonly missing: readonly string[]
-  /** Responding voters beyond a majority; negative without a majority. */
+  /** Responding voters beyond a majority; negative without one. While the voters change, the smaller of two margins. */
   readonly spare: number
 }
 
 export function quorumOf(members: readonly Member[]): Quorum {
   const voters = members.filter(({ role }) => role === 'voter')
-  const missing = voters.flatMap(({ name, state }) =>
-    state === null || state.role === 'stopped' ? name : [],
+  const responds = ({ state }: Member): boolean => state !== null && state.role !== 'stopped'
+  const missing = voters.flatMap((voter) => (responds(voter) ? [] : voter.name))
+  const responding = new Set(members.filter(responds).map(({ id }) => id))
+  const changing = members.flatMap(({ state }) => state?.reports?.console?.voterSets ?? [])
+  const margins = (changing.length > 0 ? changing : [voters.map(({ id }) => id)]).map(
+    (ids) => ids.filter((id) => responding.has(id)).length - (Math.floor(ids.length / 2) + 1),
   )
-  const majority = Math.floor(voters.length / 2) + 1
-  return { voters: voters.length, missing, spare: voters.length - missing.length - majority }
+  return { voters: voters.length, missing, spare: Math.min(...margins) }
 }
 
 export interface Alarm {
@@ -55,9 +62,11 @@ export function alarmOf(status: Status, members: readonly Member[]): Alarm | und
     return bad('No leader.', `${status.node} reaches no quorum, or an election is in progress. ${effect}`)
   }
   if (voters < 2 || spare > 0) return undefined
-  const text =
-    missing.length === 0
+  const allRespond =
+    voters === 2
       ? 'It has two voters, and needs both for a quorum. Add a third.'
-      : `Of ${voters} voters, ${silent}. Writes stop if another one fails.`
+      : 'Its voters are changing, and it needs a majority of both the old and the new ones.'
+  const text =
+    missing.length === 0 ? allRespond : `Of ${voters} voters, ${silent}. Writes stop if another one fails.`
   return { tone: 'warn', title: 'The cluster tolerates no further failure.', text }
 }
