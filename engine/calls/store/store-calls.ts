@@ -26,9 +26,12 @@ import {
   touchesOfCall,
   withUniquePrefixes,
 } from '../order/touches.ts'
-import type { UnappliedWrites } from '../order/unapplied-writes.ts'
+import { QUEUED_COMMITS, type UnappliedWrites } from '../order/unapplied-writes.ts'
 
-/** Marks the options of a read that a client makes for a transaction function, which runs in that client. */
+/**
+ * In the options of a request for a transaction function that runs in a client. True makes a read wait for earlier
+ * writes. False marks a repeated commit that need not wait for them (`CallOrder.mustWaitForOperation`).
+ */
 export const FOLLOWS_WRITES = Symbol('followsWrites')
 
 /** In the options of a client's commit, the function that releases its locks on keys. An earlier call may need them. */
@@ -47,13 +50,16 @@ export function runInOrder(store: OrderedStore, method: MethodCall): Promise<unk
   const { order, scope } = store
   const isRead = !isWrite(method)
   if (scope?.steps?.isChecked === true) scope.steps.check(touchesOf(method), isRead)
-  if (isRead) return FOLLOWS_WRITES in method.call.options ? readAfterWrites(store, method) : run(method)
+  if (isRead) return followsWrites(method) === true ? readAfterWrites(store, method) : run(method)
   if (typeof method.first === 'function') return countAsUnfinished(store, runTxnFunction(store, method))
   if (hasValueCondition(method)) return countAsUnfinished(store, runConditional(store, method))
   if (order === undefined || order.isIdle) return runDirect(store, method)
 
   const rules = rulesOfWrite(method, touchesOf(method), method.operation.deletedKeys?.(method.first))
-  if (!order.mustWait(rules.follows())) return runDirect(store, method)
+  const follows = rules.follows()
+  const mustWait =
+    followsWrites(method) === false ? order.mustWaitForOperation(follows) : order.mustWait(follows)
+  if (!mustWait) return runDirect(store, method)
   const { [BEFORE_WAIT]: beforeWait } = method.call.options as { [BEFORE_WAIT]?: () => void }
   beforeWait?.()
   const copy = copyOf(method)
@@ -66,6 +72,9 @@ const isWrite = ({ operation, first }: MethodCall): boolean =>
 
 const hasValueCondition = ({ call: { options } }: MethodCall): boolean =>
   options['condition'] !== undefined || options['expected'] !== undefined
+
+const followsWrites = ({ call }: MethodCall): boolean | undefined =>
+  (call.options as { [FOLLOWS_WRITES]?: boolean })[FOLLOWS_WRITES]
 
 const countAsUnfinished = ({ unfinished }: OrderedStore, result: Promise<unknown>): Promise<unknown> =>
   unfinished === undefined ? result : unfinished.write(result)
@@ -186,12 +195,17 @@ function runTxnFunction(store: OrderedStore, method: MethodCall): Promise<unknow
   const waitToRead = unapplied.soFar(method.call)
   if (order === undefined) return asStep(store, run(withOrder(method, { waitToRead })))
 
+  let commits = 0
   const commit: OptimisticOrder['commit'] = (request, propose, beforeWait) => {
+    const hasPlace = ++commits > QUEUED_COMMITS && waitToRead?.isPending() !== true
     if (order.isIdle) return propose()
     const keys = keysOfTxn(request)
     const rules = rulesOfWrite(method, keys, deletedKeysOfTxn(request))
     const hasWrites = keys.some((key) => typeof key === 'string')
-    if (!hasWrites || !order.mustWait(rules.follows())) return propose()
+    const mustWait = hasPlace
+      ? order.mustWaitForOperation(touchesOfCall(keys, method.call))
+      : order.mustWait(rules.follows())
+    if (!hasWrites || !mustWait) return propose()
     beforeWait()
     return proposeLater(order, rules, { ...method, first: request }, propose)
   }

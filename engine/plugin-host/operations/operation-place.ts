@@ -45,6 +45,7 @@ export class OperationPlace implements Steps {
       holds: isDryRun ? 'nothing' : this.touches,
       readsFirst: this.#readsFirst,
       group: order === 'grouped' && !isDryRun ? registered.name : undefined,
+      isOperation: true,
     })
   }
 
