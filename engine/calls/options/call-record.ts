@@ -36,7 +36,7 @@ export function scopeOf(
 
 /** Describes a call that reaches a plugin without going through the store, such as a subcommand of the command line. */
 export interface CalledVerb extends Called, Scope {
-  /** Who has made the call, if that is known. */
+  /** The name of the caller. Undefined if the caller has not been identified. */
   readonly actor: string | undefined
   /** What the call acts on other than keys, such as the id of a token or the name of a role. */
   readonly target: string | undefined

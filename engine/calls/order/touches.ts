@@ -24,7 +24,7 @@ export function touchesOfCall(touches: Touches, { guard, options: { token } }: C
 /**
  * Adds the prefix of each unique index that covers a written key. An earlier write to any key of that index may take
  * or free the value that this call writes, or may depend on the value that this call frees. Returns `touches` itself if
- * there is no such index.
+ * no unique index covers a written key.
  */
 export function withUniquePrefixes(touches: Touches, { indexes }: Machine): Touches {
   if (touches === undefined || indexes.size === 0) return touches

@@ -46,7 +46,7 @@ export interface MethodCalls {
   ): Promise<unknown> | undefined
   /**
    * Whether the method of this name comes from a built-in plugin. False if another plugin provides it, or has replaced
-   * the built-in method. Undefined if there is no such method.
+   * the built-in method. Undefined if no plugin has a method of this name.
    */
   isBuiltin(name: string): boolean | undefined
 }
