@@ -72,6 +72,18 @@ async function subjectOf(t: TestContext, kind: StoreKind, limits: Config['limits
   return { name: kind.name, db, close: () => store.close() }
 }
 
+/**
+ * After its start, each member's audit log writes a few records, and its report is the last of them. `checkOrder` would
+ * take such a write for that of a call.
+ */
+async function auditLogsHaveReported(db: Store): Promise<void> {
+  await until('the audit log of each member has reported', async () => {
+    const { members, reports } = await db.status()
+    const reported = (reports['audit-log'] as { readonly members: object }).members
+    return Object.keys(reported).length === members.length
+  })
+}
+
 const assertKept = (breaches: readonly Breach[]): void =>
   assert.deepEqual(
     breaches.map(({ message }) => message),
@@ -97,6 +109,7 @@ export function promiseTests(kinds: readonly StoreKind[]): void {
       // After 15 s, the plugin `auth` records the token's use, which would look like a late write of a call.
       const slowly: SlowMotion = kind.isExternal ? allowSlowMotion(t) : (work) => work()
       const subject = await subjectOf(t, kind, { memoryBytes: 2 ** 20 })
+      await auditLogsHaveReported(subject.db)
       const samples = await builtinSamples()
       assertKept(await slowly(() => checkOrder(subject, samples)))
       const refused = await checkFullStore(subject, samples)
