@@ -113,7 +113,7 @@ async function proposeLater<R>(
 ): Promise<R> {
   const place = order.take(rules)
   try {
-    await order.waitWithArguments(place, call, [first, second])
+    await place.waitToStart(call, [first, second])
     const result = propose()
     place.markProposed()
     return await result
@@ -144,7 +144,7 @@ async function runConditionalInPlace(order: CallOrder, method: MethodCall): Prom
   try {
     if (place.mayStart) return await runLate(withOrder(method, { commit }))
     const copy = copyOf(method)
-    await order.waitWithArguments(place, copy.call, [copy.first, copy.second, copy.call.options['expected']])
+    await place.waitToStart(copy.call, [copy.first, copy.second, copy.call.options['expected']])
     return await runLate(withOrder(copy, { commit }))
   } finally {
     place.end()

@@ -56,7 +56,7 @@ export class OperationPlace implements Steps {
 
   /** See `Place.waitToStart`. */
   waitToStart(): Promise<void> | undefined {
-    return this.#place.waitToStart(this.#valid.call)
+    return this.#place.waitToStart(this.#valid.call, this.#valid.input)
   }
 
   /** Reports that the operation's `run` has returned, perhaps a promise. */
