@@ -102,6 +102,11 @@ export interface MethodContext {
    * keep one queue for each text, because a call of the application may be waiting for that operation or for a hook.
    */
   readonly calledBy: string
+  /**
+   * False if an operation with `touches` has called the method. The method must then not wait for other callers, as a
+   * lock does, because they may be waiting for that operation.
+   */
+  readonly mayWait: boolean
   /** The clock of the node or client; simulated in `testCluster`. */
   readonly clock: Clock
   /** Random numbers and ids; seeded in `testCluster`. */

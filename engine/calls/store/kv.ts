@@ -104,7 +104,8 @@ export class Kv extends StoreMethods {
   override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
     const { parts, scope, caller, within } = this.#context
     const calledBy = within === undefined ? caller : `${caller} ${within}`
-    return parts.methods?.call(name, this, args, scope !== undefined, calledBy)
+    const mayWait = scope?.steps === undefined
+    return parts.methods?.call(name, this, args, { calledBy, mayWait, isStep: scope !== undefined })
   }
 
   // ------------------------------------------------------------------------------------ for servers and plugins

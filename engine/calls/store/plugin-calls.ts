@@ -29,20 +29,22 @@ export interface PluginCalls {
   whileAuthorized<T>(source: AsyncIterable<T>, admitted: Admitted, backend: Backend): AsyncIterable<T>
 }
 
+/** Who calls a method. `MethodContext` explains `calledBy` and `mayWait`. */
+export interface MethodCaller {
+  readonly calledBy: string
+  readonly mayWait: boolean
+  /** An operation in progress makes the call. A closing store accepts it, so that the operation can finish. */
+  readonly isStep: boolean
+}
+
 /** Runs the `methods` of plugins. */
 export interface MethodCalls {
-  /**
-   * Calls the method `name` with the arguments `given`. Returns undefined if no plugin has such a method. Never throws.
-   *
-   * @param isStep true if an operation in progress makes the call. A store that is closing does not refuse such a call.
-   * @param calledBy see `MethodContext.calledBy`.
-   */
+  /** Calls the method `name` with the arguments `given`. Returns undefined if no plugin has such a method. Never throws. */
   call(
     name: string,
     store: Store,
     given: readonly unknown[],
-    isStep?: boolean,
-    calledBy?: string,
+    caller?: MethodCaller,
   ): Promise<unknown> | undefined
   /**
    * Whether the method of this name comes from a built-in plugin. False if another plugin provides it, or has replaced

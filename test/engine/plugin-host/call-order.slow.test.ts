@@ -311,6 +311,34 @@ test('the writes that wait for an operation have a bound', async (t) => {
   await Promise.allSettled(calls)
 })
 
+test('the operations that wait for each other have a bound, which is free again afterwards', async (t) => {
+  const keep = writing(({ store }) => store.increment('n'), { input: { value: { type: 'value' } } })
+  const db = await nodeWith(t, { keep }, { limits: { queueBytes: 32 * 2 ** 20 } })
+  const value = new Uint8Array(2 ** 19)
+  const burst = (length: number) => Array.from({ length }, () => call(db, 'keep', { value }))
+  const outcomes = await Promise.allSettled(burst(140))
+  const accepted = outcomes.findIndex(({ status }) => status === 'rejected')
+  assert.ok(accepted > 100, `${accepted} were accepted`)
+  assert.equal((outcomes.at(-1) as PromiseRejectedResult).reason.code, 'OVERLOADED')
+  await Promise.all(burst(100))
+  assert.equal(await db.get('n'), accepted + 100)
+})
+
+test('an operation with a place may try a lock, but only one without a place may wait for it', async (t) => {
+  const locking = (options: object) => (call: OperationCall) => call.store.lock('a', options, () => 'held')
+  const locks = {
+    waiting: writing(locking({})),
+    trying: writing(locking({ waitMs: 0 })),
+    long: declared({ effect: 'write', timeoutMs: 60_000, run: locking({}) }),
+  }
+  const db = await nodeWith(t, locks, { plugins: { coordination: true } })
+  assert.match((await rejection(call(db, 'waiting'))).message, /Replace touches with timeoutMs/)
+  assert.equal(await call(db, 'trying'), 'held')
+  const lock = await db.lock('a')
+  const [result] = await Promise.all([call(db, 'long'), lock.release()])
+  assert.equal(result, 'held')
+})
+
 test('limits, locks and pipelined operations share entries of the log with the puts between them', async (t) => {
   const add = writing(({ store }) => store.increment('n'), {
     order: 'pipelined',
