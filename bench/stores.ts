@@ -11,6 +11,8 @@ export type Durable = Conditions['durable']
 
 export interface OpenStore extends AsyncDisposable {
   readonly db: Concord
+  /** The data directory, unless the store is in memory. */
+  readonly dir: string
 }
 
 export async function temporaryDirectory(): Promise<AsyncDisposable & { readonly dir: string }> {
@@ -24,12 +26,13 @@ export async function temporaryDirectory(): Promise<AsyncDisposable & { readonly
 export async function openStore(durable: Durable, config: Config = {}): Promise<OpenStore> {
   const home = await temporaryDirectory()
   const fsync = durable === 'fsync' ? 'always' : 'never'
-  const storage = durable === 'memory' ? 'memory' : { dir: join(home.dir, 'data'), fsync }
+  const dir = join(home.dir, 'data')
+  const storage = durable === 'memory' ? 'memory' : { dir, fsync }
   const db = await open({ storage, log: { level: 'silent' }, ...config } as Config)
   await db.ready()
   const close = async (): Promise<void> => {
     await db.close()
     await home[Symbol.asyncDispose]()
   }
-  return { db, [Symbol.asyncDispose]: close }
+  return { db, dir, [Symbol.asyncDispose]: close }
 }

@@ -109,6 +109,17 @@ export const TARGETS: readonly Target[] = [
     'overwrite of 1 KiB in the large store: bytes written for a byte',
     atMost(6.5),
   ),
+  single('P32', 'history of a new key after 64 MB of changes', 'CPU time', 3, 'after 1 MB'),
+  single('P33', 'first 20 of entries() by socket', 'CPU time', 5, 'getMany of 20'),
+  single('P34', 'query of one match by an index', 'CPU time', 4, 'entries() of one key'),
+  single('P35', 'concord get', 'CPU time', 3, 'an empty process'),
+  single('P36', 'POST /query', 'CPU time', 2.8, 'entries() as JSON'),
+  single('P37', 'txn with a shared counter, by socket', 'CPU time', 1.5, 'its own counter'),
+  single('P38', 'descending query with a limit', 'CPU time', 1.8, 'ascending'),
+  single('P39', 'entries({ keysOnly }) by socket', 'CPU time', 2.5, 'in the process'),
+  single('P40', 'concord list --count of 100 kB values', 'CPU time', 1.4, 'small values'),
+  single('P41', 'restore of a backup', 'CPU time', 1.2, 'putMany of its keys'),
+  single('P42', 'put of an object of 100 kB by socket', 'CPU time', 1.2, 'its JSON text'),
   single('S1', 'get by socket', 'latency', 1.5),
   single('S2', 'durable put by socket', 'latency', 1.5),
   single('S2', 'durable put by socket', 'wake-ups', 1.2),
@@ -174,7 +185,7 @@ function cost(number: string, what: string, against: string, ratio: string, most
   return target(number, `CPU time of ${what}`, against, `CPU time: ${ratio}`, atMost(most))
 }
 
-/** A figure of the suites `single`, `overhead`, `messages`, `sockets` and `neighbours`. */
+/** A figure of the suites `single`, `overhead`, `messages`, `sockets`, `neighbours` and `features`. */
 function single(number: string, what: string, figure: string, most: number, peer = 'Redis'): Target {
   return target(number, `${what}: ${figure}`, peer, `${what}: ${figure} / ${peer}`, atMost(most))
 }

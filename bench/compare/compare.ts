@@ -9,14 +9,18 @@ import { clearProgress, progress } from '../progress.ts'
 import { ROOT } from '../publish/quotes.ts'
 import { plain, table } from '../report.ts'
 import { build } from '../single/nodes.ts'
-import type { Figures, Rounds } from '../single/rounds.ts'
+import type { Figures } from '../single/rounds.ts'
 import { spread } from '../spread.ts'
+import { alternate, type TurnCounts } from '../turns.ts'
 import { GROUPS } from './groups.ts'
 import { LIMIT, verdictOf } from './verdict.ts'
 
 const TURNS = { warm: 10, measured: 12 }
-/** Each of these turns starts a process, which takes long and leaves nothing to warm. */
-const START_TURNS = { warm: 0, measured: 3 }
+/** The groups whose turns take long. In `start`, each turn starts a process, which leaves nothing to warm. */
+const FEWER_TURNS: Readonly<Record<string, TurnCounts>> = {
+  features: { warm: 3, measured: 6 },
+  start: { warm: 0, measured: 3 },
+}
 
 interface Options {
   /** A commit, or the directory of a built checkout. */
@@ -80,7 +84,11 @@ async function measureGroup(checkout: string, group: string, leastPairs: number)
     const sides = await Promise.all([startSide(stack, ROOT, group), startSide(stack, checkout, group)])
     for (const name of pair < leastPairs ? sides[0].cases : new Set(suspects.map((row) => row.name))) {
       progress(`${group}: ${name}, pair ${pair + 1}`)
-      const rounds = await takeTurns(sides, name, group === 'start' ? START_TURNS : TURNS)
+      const rounds = await alternate(
+        () => sides[0].turn(name),
+        () => sides[1].turn(name),
+        FEWER_TURNS[group] ?? TURNS,
+      )
       for (const figure of Object.keys(rounds[0]![0])) {
         const id = `${group}: ${name}: ${figure}`
         const row = rows.get(id) ?? { name, ours: [], theirs: [], ratios: [] }
@@ -91,16 +99,6 @@ async function measureGroup(checkout: string, group: string, leastPairs: number)
       }
     }
   }
-}
-
-async function takeTurns([ours, theirs]: [Side, Side], name: string, turns: typeof TURNS): Promise<Rounds> {
-  for (let turn = 0; turn < turns.warm; turn++) await Promise.all([ours.turn(name), theirs.turn(name)])
-  const rounds: [Figures, Figures][] = []
-  while (rounds.length < turns.measured) {
-    const first = rounds.length % 2 === 0 ? undefined : await theirs.turn(name)
-    rounds.push([await ours.turn(name), first ?? (await theirs.turn(name))])
-  }
-  return rounds
 }
 
 async function startSide(stack: AsyncDisposableStack, checkout: string, group: string): Promise<Side> {

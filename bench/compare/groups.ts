@@ -1,14 +1,13 @@
 /** What `compare` measures. A turn makes a fixed number of calls, so both builds do the same work. All writes are durable. */
 import { join } from 'node:path'
 import { type Concord, type Config, connect, type Store } from '../../runtime/index.ts'
-import { processMicros } from '../cpu.ts'
+import { featureRows } from '../features/rows.ts'
 import { Connection } from '../http/connection.ts'
 import { KEY, VALUE } from '../http/requests.ts'
-import { type Case, expect, together } from '../measure.ts'
+import { expect } from '../measure.ts'
 import { operations } from '../operations.ts'
 import { freePorts } from '../servers.ts'
 import { type Started, startNode, startThree, withPlugins } from '../single/nodes.ts'
-import type { Figures } from '../single/rounds.ts'
 import { residentBytes, usedBy } from '../single/usage.ts'
 import { openStore, temporaryDirectory } from '../stores.ts'
 import { fill, strings, type Subject } from '../subject.ts'
@@ -16,13 +15,11 @@ import * as http from '../suites/http.ts'
 import { roundsOf } from '../suites/messages.ts'
 import * as scenarios from '../suites/scenarios.ts'
 import * as start from '../suites/start.ts'
-
-type Turn = () => Promise<Figures>
+import { CPU, type Turn, turnOf } from '../turns.ts'
 
 /** Starts the nodes that its cases share. */
 type Group = (stack: AsyncDisposableStack) => Promise<Record<string, Turn>>
 
-const CPU = 'CPU time, µs'
 const KEYS = 16_384
 const { put, get, putMany } = operations
 
@@ -106,6 +103,15 @@ export const GROUPS: Readonly<Record<string, Group>> = {
     }
   },
 
+  async features(stack) {
+    // A row fills its stores in its first turn, which is not measured. So a pair that repeats one row fills no others.
+    const turns = Object.entries(featureRows()).map(([name, row]): [string, Turn] => {
+      let feature: Turn | undefined
+      return [name, async () => (feature ??= (await row.prepare(stack)).feature)()]
+    })
+    return Object.fromEntries(turns)
+  },
+
   async start(stack) {
     const { dir } = stack.use(await temporaryDirectory())
     const records = strings(100)
@@ -130,17 +136,4 @@ async function filled(db: Store): Promise<Subject> {
   const records = strings(100, KEYS)
   await fill(db, records)
   return { ...records, db: db as Concord, durable: 'fsync' }
-}
-
-/** The CPU time of a call, by default in this process and the servers. */
-function turnOf(each: Case, calls: number, servers: readonly number[] = []): Turn {
-  const { cpuMicros = () => usedBy(servers).cpuMicros + processMicros() } = each
-  let at = 0
-  return async () => {
-    const end = at + calls
-    const next = (): number => (at < end ? at++ : -1)
-    const before = await cpuMicros()
-    await together(each, () => ({ next }))
-    return { [CPU]: ((await cpuMicros()) - before) / calls }
-  }
 }

@@ -11,7 +11,7 @@ import { freePorts, killWith } from '../servers.ts'
 import { temporaryDirectory } from '../stores.ts'
 
 /** Resolved like an import, which compare/side.ts redirects to another build. */
-const COMMAND = fileURLToPath(import.meta.resolve('../../dist/runtime/cli/concord.js'))
+export const COMMAND = fileURLToPath(import.meta.resolve('../../dist/runtime/cli/concord.js'))
 const TIMEOUT_MS = 120_000
 const POLL_MS = 20
 const TOKEN = `sk_concord_${randomBytes(32).toString('base64url')}`

@@ -23,6 +23,13 @@ export function usedBy(pids: readonly number[]): Used {
   return { cpuMicros, wakeups }
 }
 
+/** The CPU time of the children of this process that have ended. Linux counts it in steps of 10 ms. */
+export function endedChildrenMicros(): number {
+  const afterName = readFileSync('/proc/self/stat', 'latin1').split(') ').at(-1)!
+  const { 13: userTicks, 14: systemTicks } = afterName.split(' ')
+  return (Number(userTicks) + Number(systemTicks)) * 10_000
+}
+
 /** System calls that write to a file, a socket or another thread. Other load does not change their number. */
 export const writesBy = (pids: readonly number[]): number =>
   pids.reduce((sum, pid) => sum + numberIn(`/proc/${pid}/io`, 'syscw'), 0)

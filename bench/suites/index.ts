@@ -83,6 +83,10 @@ export const SUITES: Readonly<Record<string, ListedSuite>> = {
     about: 'what indexes cost a put',
     load: async () => (await import('./indexes.ts')).indexesSuite,
   },
+  features: {
+    about: 'history, pages, queries, the command, a restore and more, each beside a floor; builds dist/',
+    load: async () => (await import('./features.ts')).featuresSuite,
+  },
   events: { about: 'watches', load: async () => (await import('./events.ts')).eventsSuite },
   coordination: {
     about: 'what locks, limits and mirrors cost',
