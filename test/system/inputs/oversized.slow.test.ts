@@ -8,6 +8,7 @@ import { temporary } from '../../support/node.ts'
 /** Runs `body` with a node `node` and a store `db`, and returns the JSON that it prints. */
 async function outputOf(t: TestContext, body: string, isClient = false): Promise<unknown> {
   const program = `
+    import { readFileSync } from 'node:fs'
     import { connect, open } from 'concord-kv'
     const dir = process.argv[1]
     const plugins = { cache: true, coordination: true, 'event-stream': true, query: true, 'audit-log': true }
@@ -15,7 +16,11 @@ async function outputOf(t: TestContext, body: string, isClient = false): Promise
     const db = ${isClient ? 'await connect(dir)' : 'node'}
     const codeOf = async (call) => { try { await call(); return 'ok' } catch (error) { return error.code ?? error.message } }
     const range = (length, item) => Array.from({ length }, (_, at) => item(at))
-    const peakMiB = () => process.resourceUsage().maxRSS >> 10
+    // On Linux, maxRSS begins at the size of the parent process, which has run other test files.
+    const peakKiB = () => process.platform === 'linux'
+      ? readFileSync('/proc/self/status', 'utf8').match(/VmHWM:\\s*(\\d+)/)[1]
+      : process.resourceUsage().maxRSS
+    const peakMiB = () => peakKiB() >> 10
     console.log(JSON.stringify(await (async () => { ${body} })()))
     await db.close()
     await node.close()`
