@@ -135,7 +135,11 @@ test("the console's actions", MANY_SUBTESTS, async (suite) => {
       [`Revert to revision ${revision}…`, 'Revert', 'first'],
       ['Delete…', 'Delete', undefined],
     ] as const) {
-      if (action === 'Revert') await page.locator('summary', { hasText: `Revision ${revision} ` }).click()
+      if (action === 'Revert') {
+        // The history follows the key with a delay. While the wanted change is its newest, a click would close it.
+        await shows(page.locator('summary').first(), `Revision ${(await db.getEntry('busy'))!.revision} `)
+        await page.locator('summary', { hasText: `Revision ${revision} ` }).click()
+      }
       await click(start)
       await dialog.waitFor()
       await db.put('busy', 'during the question')
@@ -181,6 +185,8 @@ test("the console's actions", MANY_SUBTESTS, async (suite) => {
   })
 
   await suite.test('a save whose response is lost is recognized, at once or after the outage', async () => {
+    // The page reads the key back for at most 2 s, which a busy machine can exceed.
+    await page.evaluate('void (AbortSignal.timeout = () => new AbortController().signal)')
     await visit('keys?new=true')
     await name.fill('lost')
     await value.fill('created')

@@ -25,7 +25,7 @@ export function currentMembers(db: Concord): ReturnType<Concord['cluster']['memb
 }
 
 const leave = Reflect.get(Processes.prototype, 'leave')
-/** The number of calls of `closeAndLeave` in progress. */
+/** The number of calls of `withPatientLeave` in progress. */
 let closing = 0
 
 /** `leave` arms its timer before it returns. Meanwhile the clock stands still, and each timer gets `PATIENT_MS`. */
@@ -45,15 +45,20 @@ function leavePatiently(this: Processes): Promise<void> {
   }
 }
 
-/** Closes a process of the schema `concord`, and asserts that it has deleted its row, however slow the server is. */
-export async function closeAndLeave(server: PostgresServer, db: Concord): Promise<void> {
-  const { id } = (await db.status()).node
+/** Runs `work`, in which a process that closes, or fails to start, waits until its row is deleted. */
+export async function withPatientLeave<T>(work: () => Promise<T>): Promise<T> {
   if (closing++ === 0) Processes.prototype.leave = leavePatiently
   try {
-    await db.close()
+    return await work()
   } finally {
     if (--closing === 0) Processes.prototype.leave = leave
   }
+}
+
+/** Closes a process of the schema `concord`, and asserts that it has deleted its row, however slow the server is. */
+export async function closeAndLeave(server: PostgresServer, db: Concord): Promise<void> {
+  const { id } = (await db.status()).node
+  await withPatientLeave(() => db.close())
   const rows = await server.query('select id from concord.processes where id = $1', [id])
   assert.deepEqual(rows, [], `close() has left the row of ${id}`)
 }

@@ -17,7 +17,7 @@ import { atEnd, temporary } from '../../../support/node.ts'
 import { startPostgres, startProxy } from '../../../support/postgres.ts'
 import { until } from '../../../support/until.ts'
 import { withWrapping, wraps } from '../../../support/wrapping-plugin.ts'
-import { closeAndLeave, currentMembers } from './brief-waits.ts'
+import { closeAndLeave, currentMembers, withPatientLeave } from './brief-waits.ts'
 
 const server = await startPostgres({ settings: { fsync: 'off' } })
 after(() => server.close())
@@ -460,7 +460,7 @@ test('a process refuses to start beside one that is too old, and warns of one th
   const isWarnedOf = async (): Promise<boolean> =>
     (await db.status()).unsafe.some((line) => message.test(line))
   await until('the running process warns', isWarnedOf)
-  await assert.rejects(store.start('third'), { code: 'UNSUPPORTED', message })
+  await withPatientLeave(() => assert.rejects(store.start('third'), { code: 'UNSUPPORTED', message }))
   assert.equal(await store.row('third'), undefined)
   await db.put('k', 1)
   await store.remove('0.1.3')
