@@ -115,7 +115,8 @@ export class ReadMemory implements ResponseMemory, Holder {
 
   hold(bytes: number): void {
     this.bytes = Math.max(0, this.bytes + bytes)
-    const isCounted = this.bytes > SMALL_BYTES || this.countedBytes > 0
+    // The budget hears of growth in steps of `SMALL_BYTES`, because counting costs more than reading a small value.
+    const isCounted = bytes < 0 ? this.countedBytes > 0 : this.bytes > this.countedBytes + SMALL_BYTES
     if (isCounted && this.#state === 'open') this.#budget.count(this, this.bytes)
   }
 
