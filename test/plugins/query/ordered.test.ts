@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import type { ScannedRecord } from '../../../engine/plugin.ts'
 import { readOrder } from '../../../plugins/query/order.ts'
 import { OrderedEntries } from '../../../plugins/query/ordered.ts'
+import { memoryNode } from '../../support/node.ts'
 import { ampleMemory } from '../../support/result-memory.ts'
 import { seededIntegers } from '../../support/seeds.ts'
 
@@ -31,4 +32,16 @@ test('only kept matches are decoded, and sorting can pause', async () => {
     numbers.toSorted((a, b) => a - b).slice(0, 100),
   )
   assert.equal(pauses, 100)
+})
+
+test('a descending query without a condition examines one key more than its limit', async (t) => {
+  const db = await memoryNode(t, { plugins: { query: true } })
+  await db.putMany(Array.from({ length: 200 }, (_, at) => ({ key: `k/${100 + at}`, value: at })))
+  const query = { prefix: 'k/', order: 'descending', limit: 20 } as const
+  assert.equal((await db.explain(query)).keys, 21)
+  const page = await db.query({ ...query, after: 'k/280' }).toArray()
+  assert.deepEqual(
+    page.map(({ value }) => value),
+    Array.from({ length: 20 }, (_, at) => 179 - at),
+  )
 })
