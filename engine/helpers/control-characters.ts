@@ -13,7 +13,9 @@ const escaped = (character: string): string => `\\u${character.charCodeAt(0).toS
  * Makes a text safe as part of one line of output: line breaks, tabs, other control characters and bidirectional
  * controls become `\uXXXX`. For the result of `JSON.stringify` without indentation, the value stays the same.
  */
-export const escapeLine = (text: string): string => text.replace(CONTROL, escaped)
+export const escapeLine = (text: string): string =>
+  // Even without a match, `replace` with a function costs three times as much as `search`.
+  text.search(CONTROL) === -1 ? text : text.replace(CONTROL, escaped)
 
 /** Like `escapeLine`, but keeps line feeds and tabs: for output whose lines are the program's own. */
 export const escapeText = (text: string): string => text.replace(CONTROL_IN_TEXT, escaped)

@@ -43,8 +43,6 @@ const COLUMNS = [
   'unchanged',
 ] as const satisfies readonly (keyof AuditEntry)[]
 
-/** Matches a text that begins like a formula. The last four signs are the full-width forms of the first four. */
-const FORMULA = /^\s*[=+\-@＝＋－＠]/
 /**
  * Matches a semicolon that is followed by a formula, as in `a;=1+1`. In countries with a decimal comma, a spreadsheet
  * splits rows at semicolons instead of commas, so the formula would begin a cell of its own.
@@ -54,8 +52,10 @@ const FORMULA = /^\s*[=+\-@＝＋－＠]/
  */
 const FORMULA_AFTER_SEMICOLON = /;(?=[\s"]*[=+\-@＝＋－＠])/g
 
-/** Patterns for the texts that a spreadsheet converts to another type. */
-const CONVERTED = [
+/** Patterns for the texts that a spreadsheet evaluates, or converts to another type. */
+const CONVERSIONS = [
+  // Formulas. The last four signs are the full-width forms of the first four.
+  /^\s*[=+\-@＝＋－＠]/,
   // Numbers, amounts, dates and times, such as 0042, $5, 1/2 and 9:30pm. Also an id such as 12345e67, which would
   // become a huge number.
   /^(?=\P{Nd}*\p{Nd})[\s\p{Nd}\p{Sc}.,:/()%'’+年月日년월일-]+(?:e[+-]?\d+)?(?:[ap]m)?$/iu,
@@ -65,6 +65,8 @@ const CONVERTED = [
   /^(?:true|wahr|vrai|verdadero|verdadeiro|vero|waar|sant?|sann|sand|tosi|prawda|pravda|igaz|doğru|истина)$/iu,
   /^(?:false|falsch|faux|falso|onwaar|falskt?|usann|epätosi|fałsz|nepravda|hamis|yanl[ıi]ş|ложь)$/iu,
 ]
+/** All of them as one pattern, because every cell of an export is tested. */
+const CONVERTED = new RegExp(CONVERSIONS.map(({ source }) => source).join('|'), 'iu')
 
 /** Matches one word next to a number, and captures the word. If it is a month, the text is a date: 5 Mar, 3. Mär. */
 const WORD_WITH_NUMBER = /^(?=\D*\d)[\s\d.,/-]*(\p{L}+)[\s\d.,:/-]*$/u
@@ -84,9 +86,9 @@ function monthNames(): Set<string> {
   return new Set(names.map((name) => name.toLowerCase().replace('.', '')))
 }
 
-/** Whether a spreadsheet might convert this text to a number, a date or a boolean. */
+/** Whether a spreadsheet might take this text for a formula, a number, a date or a boolean. */
 function isConverted(text: string): boolean {
-  if (CONVERTED.some((converted) => converted.test(text))) return true
+  if (CONVERTED.test(text)) return true
   const word = WORD_WITH_NUMBER.exec(text)?.[1]
   return word !== undefined && (months ??= monthNames()).has(word.toLowerCase())
 }
@@ -105,7 +107,7 @@ function cellOf(value: unknown): string {
   if (value === undefined || value === null) return ''
   if (typeof value === 'number') return String(value)
   const text = escapeLine(typeof value === 'string' ? value : JSON.stringify(value))
-  const mark = FORMULA.test(text) || isConverted(text) ? "'" : ''
-  const safe = mark + text.replace(FORMULA_AFTER_SEMICOLON, ";'")
-  return /[",;]/.test(safe) ? `"${safe.replaceAll('"', '""')}"` : safe
+  const marked = isConverted(text) ? `'${text}` : text
+  if (!/[",;]/.test(text)) return marked
+  return `"${marked.replace(FORMULA_AFTER_SEMICOLON, ";'").replaceAll('"', '""')}"`
 }
