@@ -26,11 +26,13 @@ export const CHUNKS: readonly Chunk[] = [
     'core/credentials.ts',
     'core/errors.ts',
     'core/codec/tagged-json.ts',
+    // Small, and needed by commands that load nothing else of the chunks that would get them.
+    'runtime/system/env-file.ts',
+    'runtime/system/without-warnings.ts',
+    'runtime/config/validate/odd-paths.ts',
   ),
   inPlace('runtime/system/system-ports.ts'),
   named('definitions', 'engine/plugin-host/definition.ts'),
-  named('config-schema', 'runtime/config/validate/core-validators.ts'),
-  named('config', 'runtime/config/index.ts', 'plugins/index.ts'),
   named('machine', 'core/machine/index.ts'),
   named(
     'store',
@@ -38,6 +40,10 @@ export const CHUNKS: readonly Chunk[] = [
     'engine/calls/store/store-methods.ts',
     'engine/plugin-host/client-methods.ts',
   ),
+  // A command that is given `--data` or `--endpoint` connects without reading a config.
+  named('connect', 'runtime/connect.ts', 'runtime/config/load/locate.ts', 'plugins/index.ts'),
+  named('config-schema', 'runtime/config/validate/core-validators.ts'),
+  named('config', 'runtime/config/index.ts'),
   named('entry', 'runtime/index.ts'),
   named(
     'calls',
@@ -45,6 +51,7 @@ export const CHUNKS: readonly Chunk[] = [
     'runtime/waiting-calls/',
     'engine/plugin-host/operations/call-argument.ts',
     'engine/plugin-host/operations/operation-stream.ts',
+    'engine/plugin-host/verbs/operation-verb.ts',
     'engine/calls/store/call-events.ts',
     'engine/calls/store/method-call.ts',
     'engine/calls/order/unapplied-writes.ts',
@@ -56,6 +63,8 @@ export const CHUNKS: readonly Chunk[] = [
   inPlace('runtime/config/packages/unmet.ts'),
   named('raft', 'core/raft/index.ts'),
   named('node', 'runtime/lifecycle/restart/'),
+  // Commands look into a data directory without running a node.
+  named('identity', 'runtime/storage/file/identity.ts', 'runtime/storage/file/layout.ts'),
   named('file-storage', 'runtime/lifecycle/node-files.ts', 'runtime/storage/file/check.ts'),
   named('shared', 'runtime/shared-node/open-shared.ts'),
   inPlace('runtime/thread/node-thread.ts'),
@@ -70,7 +79,14 @@ export const CHUNKS: readonly Chunk[] = [
     'runtime/adapters/counters.ts',
     'runtime/adapters/sessions.ts',
   ),
-  named('cli-base', 'runtime/cli/text.ts', 'runtime/cli/npm.ts', 'runtime/cli/dotenv.ts'),
+  named(
+    'cli',
+    'runtime/cli/cli.ts',
+    'runtime/cli/npm.ts',
+    'runtime/cli/config-code.ts',
+    'runtime/cli/missing-values.ts',
+  ),
+  named('cli-connection', 'runtime/cli/commands/keys.ts'),
   named('windows-command', 'runtime/cli/child/windows-command.ts'),
   inPlace('runtime/cli/child/guarded.ts'),
 ]

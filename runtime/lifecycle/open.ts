@@ -20,7 +20,7 @@ import {
 import type { Sessions } from '../server/sessions.ts'
 import { NodeChangeLog } from '../../engine/change-log/change-log.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { valuePlugins } from '../../core/hooks/hooks.ts'
+import { valuePlugins } from '../../core/hooks/value-taps.ts'
 import type { Machine } from '../../core/machine/index.ts'
 import { type BaseParts, basePartsOf } from './base-parts.ts'
 import type { Succession } from '../server/succession.ts'

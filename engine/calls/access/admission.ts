@@ -22,7 +22,8 @@
  */
 import type { Access, CallRequest } from '../../../core/api/hook-events.ts'
 import { ConcordError } from '../../../core/errors.ts'
-import { type Hooks, valuePlugins } from '../../../core/hooks/hooks.ts'
+import type { Hooks } from '../../../core/hooks/hooks.ts'
+import { valuePlugins } from '../../../core/hooks/value-taps.ts'
 import type { Machine } from '../../../core/machine/index.ts'
 import type { CallDeadline, ReplicatedLog } from '../../node/replicated-log.ts'
 import { type Admitted, Authorizer, requestOf } from './authorizer.ts'

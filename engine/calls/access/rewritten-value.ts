@@ -21,7 +21,8 @@ import { quote } from '../../../core/base/quote.ts'
 import { Writer } from '../../../core/codec/bytes.ts'
 import { deepEqualValues, encodeValue } from '../../../core/codec/index.ts'
 import type { ConcordError } from '../../../core/errors.ts'
-import { type Hooks, valuePlugins } from '../../../core/hooks/hooks.ts'
+import type { Hooks } from '../../../core/hooks/hooks.ts'
+import { valuePlugins } from '../../../core/hooks/value-taps.ts'
 import { type StoredRecord, refusedFor, tapsWrite, tryRead, tryWrite } from './transforms.ts'
 
 /**

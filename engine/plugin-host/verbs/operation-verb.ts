@@ -235,3 +235,12 @@ export function itemsIn(name: string, text: string): readonly unknown[] {
     throw invalidArgument(name, text, 'a list without brackets, or JSON that is quoted for your shell')
   return text.split(',')
 }
+
+/** Lists the verbs of these plugins from their definitions alone, for the command line, which does not run `setup`. */
+export function pluginCommands(
+  plugins: readonly { readonly definition: AnyDefinition }[],
+): readonly { readonly plugin: string; readonly command: PluginCommand }[] {
+  return plugins.flatMap(({ definition }) =>
+    commandsOf(definition).map((command) => ({ plugin: definition.name, command })),
+  )
+}

@@ -9,7 +9,7 @@ import { loadConfig, resolveConfig, type ResolvedConfig } from '../../../runtime
 import { connect } from '../../../runtime/index.ts'
 import type { Concord } from '../../../runtime/lifecycle/embedded-node.ts'
 import { type AnyDefinition, checkDefinition } from '../../../engine/plugin-host/definition.ts'
-import { pluginCommands } from '../../../engine/plugin-host/host.ts'
+import { pluginCommands } from '../../../engine/plugin-host/verbs/operation-verb.ts'
 import { builtins } from '../../../plugins/index.ts'
 import { fails } from '../../support/outcome.ts'
 import { acmePackage, project, type Project } from './project.ts'
