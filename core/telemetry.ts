@@ -356,11 +356,7 @@ export interface Telemetry {
 /** The emitter of one node. */
 export function createTelemetry(node: string): Telemetry {
   const emitters = new Map<string, Emitter>()
-  const event = (name: string): Emitter => {
-    let emitter = emitters.get(name)
-    if (emitter === undefined) emitters.set(name, (emitter = new Emitter(name, node)))
-    return emitter
-  }
+  const event = (name: string): Emitter => emitters.getOrInsertComputed(name, () => new Emitter(name, node))
   return {
     tracer: undefined,
     event: (name) => event(name),

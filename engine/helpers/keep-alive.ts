@@ -17,9 +17,7 @@ export class KeepAlive {
   }
 
   static of(clock: Clock): KeepAlive {
-    const shared = keepAlives.get(clock) ?? new KeepAlive(clock)
-    keepAlives.set(clock, shared)
-    return shared
+    return keepAlives.getOrInsertComputed(clock, () => new KeepAlive(clock))
   }
 
   add(): void {

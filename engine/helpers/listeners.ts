@@ -23,8 +23,7 @@ export class Listeners<Events> {
    * @param missed an event that has happened already: this listener alone gets it, in a microtask.
    */
   add<E extends keyof Events>(event: E, fn: (payload: Events[E]) => unknown, missed?: Events[E]): () => void {
-    const listeners = this.#byEvent.get(event) ?? new Set()
-    this.#byEvent.set(event, listeners.add(fn))
+    const listeners = this.#byEvent.getOrInsert(event, new Set()).add(fn)
     if (missed !== undefined) this.#callLater(event, fn, missed)
     return () => void listeners.delete(fn)
   }

@@ -75,8 +75,7 @@ export function schemaCompiler(Ajv: typeof Ajv2020, addresses: Record<'ipv4' | '
     // Make the extensions of OpenAPI known, such as `x-order`, because strict mode refuses unknown keywords.
     for (const [, name] of text.matchAll(/"(x-[\w-]+)":/g))
       if (ajv.getKeyword(name!) === false) ajv.addKeyword({ keyword: name! })
-    if (!compiled.has(key)) compiled.set(key, ajv.compile(schema))
-    return compiled.get(key)!
+    return compiled.getOrInsertComputed(key, () => ajv.compile(schema))
   }
 }
 

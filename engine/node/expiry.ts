@@ -142,8 +142,7 @@ export class Expiry {
 
   #await(due: DueKey): Promise<void> {
     const id = idOf(due)
-    const awaited = this.#awaited.get(id) ?? { due, gone: Promise.withResolvers() }
-    this.#awaited.set(id, awaited)
+    const awaited = this.#awaited.getOrInsertComputed(id, () => ({ due, gone: Promise.withResolvers() }))
     return awaited.gone.promise
   }
 

@@ -117,8 +117,7 @@ export class PluginReserves {
 
   /** Returns the running total of what the reserve's unapplied commands will add. The caller updates it in place. */
   pendingIn(reserve: Reserve): MemoryUse {
-    if (!this.#pending.has(reserve)) this.#pending.set(reserve, noUse())
-    return this.#pending.get(reserve)!
+    return this.#pending.getOrInsertComputed(reserve, noUse)
   }
 
   /**

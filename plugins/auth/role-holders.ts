@@ -51,9 +51,7 @@ export class RoleHolders {
     for (const { key, value } of local.scan<TokenRecord>({ prefix: TOKENS })) {
       for (const role of value.roles) {
         if (PREDEFINED.has(role) || local.revision(ROLES + role) !== 0) continue
-        const keys = keysByRole.get(role) ?? []
-        keys.push(key)
-        keysByRole.set(role, keys)
+        keysByRole.getOrInsert(role, []).push(key)
       }
     }
     return keysByRole

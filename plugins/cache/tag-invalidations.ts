@@ -53,11 +53,9 @@ export class SliceView {
   entryAfter(key: string, knownRevision: Revision): Entry | undefined {
     const [revision, serial] = this.space.local.get<Invalidation>(key) ?? [0, 0]
     if (revision <= knownRevision) return undefined
-    let softSeconds = this.#softSecondsByRevision.get(revision)
-    if (softSeconds === undefined) {
-      softSeconds = this.#softSecondsOfCommand(key, revision, serial)
-      this.#softSecondsByRevision.set(revision, softSeconds)
-    }
+    const softSeconds = this.#softSecondsByRevision.getOrInsertComputed(revision, () =>
+      this.#softSecondsOfCommand(key, revision, serial),
+    )
     return { revision, wallMs: this.nowMs, softSeconds, hash: hashOf(key) }
   }
 

@@ -136,8 +136,7 @@ class Places {
   mapBytes(value: unknown, change: (bytes: Uint8Array, place: string) => Uint8Array, place = ''): unknown {
     if (typeof value !== 'object' || value === null || value instanceof Date) return value
     if (isUint8Array(value)) return change(value, place)
-    const parent = this.#numbers.get(place) ?? this.#numbers.size
-    this.#numbers.set(place, parent)
+    const parent = this.#numbers.getOrInsert(place, this.#numbers.size)
     const map = (item: unknown, step: string | number): unknown =>
       typeof item === 'object' ? this.mapBytes(item, change, `${parent}/${step}`) : item
     if (Array.isArray(value)) return value.map(map)

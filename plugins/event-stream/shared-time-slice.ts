@@ -27,9 +27,7 @@ export class SharedTimeSlice {
   }
 
   static of(clock: Clock): SharedTimeSlice {
-    const slice = slicesByClock.get(clock) ?? new SharedTimeSlice(clock)
-    slicesByClock.set(clock, slice)
-    return slice
+    return slicesByClock.getOrInsertComputed(clock, () => new SharedTimeSlice(clock))
   }
 
   /** Whether the time of this pass is used up. The first call in a pass begins the slice. */

@@ -116,9 +116,7 @@ function durations(calls: Calls): ReadonlyMap<string, readonly Timings[]> {
         consistency === undefined
           ? labelled(['operation', 'outcome'], [operation, outcome])
           : labelled(['operation', 'outcome', 'consistency'], [operation, outcome, consistency])
-      const seriesTimings = series.get(labels)
-      if (seriesTimings === undefined) series.set(labels, [timings])
-      else seriesTimings.push(timings)
+      series.getOrInsert(labels, []).push(timings)
     }
   }
   return series

@@ -111,8 +111,7 @@ export class Exemplars {
   readonly #kept = new Map<Timings, (Exemplar | undefined)[]>()
 
   keep(timings: Timings, exemplar: Exemplar): void {
-    let buckets = this.#kept.get(timings)
-    if (buckets === undefined) this.#kept.set(timings, (buckets = []))
+    const buckets = this.#kept.getOrInsert(timings, [])
     const slot = slotOf(exemplar.ms)
     const bucket = ENDS.findIndex((end) => slot < end)
     buckets[bucket < 0 ? ENDS.length : bucket] = exemplar

@@ -35,8 +35,7 @@ export async function endOfWritesBelow(db: StoreSource, prefix: string): Promise
 
 /** Makes later reads of `key` wait for `write`, and returns `write`. */
 export function trackWrite<R>(db: StoreSource, key: string, write: Promise<R>): Promise<R> {
-  let ends = endsByStore.get(db)
-  if (ends === undefined) endsByStore.set(db, (ends = new Map()))
+  const ends = endsByStore.getOrInsertComputed(db, () => new Map())
   // The latest write can end before an earlier one, for example if its value is refused as too large.
   const end: Promise<true> = Promise.allSettled([ends.get(key), write]).then(() => {
     if (ends.get(key) === end) ends.delete(key)

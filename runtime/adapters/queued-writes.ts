@@ -47,8 +47,7 @@ export async function writeInOrder<Item extends Keyed, R>(
   write: (item: Item) => Promise<R>,
   map: <T, U>(all: readonly T[], run: (each: T) => Promise<U>) => Promise<U[]>,
 ): Promise<R[]> {
-  const queues = queuesByStore.get(db) ?? new Map<string, Set<Start>>()
-  queuesByStore.set(db, queues)
+  const queues = queuesByStore.getOrInsertComputed(db, () => new Map<string, Set<Start>>())
   const writes = copyArgument(items).map((item) => {
     let result: Promise<R> | undefined
     return { key: keyOf(item.key), start: () => (result ??= write(item)) }

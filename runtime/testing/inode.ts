@@ -54,9 +54,7 @@ export class Inode {
     const from = Buffer.from(this.live.subarray(first * SECTOR, Math.ceil(end / SECTOR) * SECTOR))
     for (let sector = first; sector * SECTOR < end; sector++) {
       const version = { from, at: (sector - first) * SECTOR }
-      const versions = this.dirty.get(sector)
-      if (versions === undefined) this.dirty.set(sector, [version])
-      else versions.push(version)
+      this.dirty.getOrInsert(sector, []).push(version)
     }
   }
 

@@ -47,8 +47,7 @@ export class ProcessEnd {
     const signal = Object.getOwnPropertyDescriptor(value, 'signal')?.value as AbortSignal | undefined
     if (typeof signal?.dispatchEvent !== 'function' || Object.getPrototypeOf(value) !== Object.prototype)
       return value
-    if (!this.#views.has(signal)) this.#views.set(signal, this.#viewOf(signal))
-    return { ...value, signal: this.#views.get(signal) }
+    return { ...value, signal: this.#views.getOrInsertComputed(signal, () => this.#viewOf(signal)) }
   }
 
   #viewOf(signal: AbortSignal): AbortSignal {

@@ -307,8 +307,7 @@ class MemoryTransport implements Transport, MemoryEndpoint {
    */
   #ask(session: MemorySession, request: Uint8Array, options: PeerCallOptions): Promise<Uint8Array> {
     const receiver = otherEnd(session, this)
-    const calls = this.#calls.get(session) ?? new Calls(this.#clock)
-    this.#calls.set(session, calls)
+    const calls = this.#calls.getOrInsertComputed(session, () => new Calls(this.#clock))
     const hello = session.hellos.get(this)!
     const caller = { id: this.id, hello, isMember: session.members.get(receiver) === true }
     session.calls++

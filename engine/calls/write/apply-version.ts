@@ -22,8 +22,7 @@ async function requireApplyVersion(
   feature: string,
   { deadlineMs }: CallDeadline,
 ): Promise<void> {
-  const byVersion = attempts.get(log) ?? new Map<number, Attempt>()
-  attempts.set(log, byVersion)
+  const byVersion = attempts.getOrInsertComputed(log, () => new Map<number, Attempt>())
   while (log.machine.settings.applyVersion < version) {
     const attempt = byVersion.get(version) ?? {
       deadlineMs,

@@ -23,9 +23,7 @@ export interface Recipient {
 const awaitedStreams = new WeakMap<object, Set<object>>()
 
 function awaitedStreamsIn(process: object): Set<object> {
-  const streams = awaitedStreams.get(process) ?? new Set()
-  awaitedStreams.set(process, streams)
-  return streams
+  return awaitedStreams.getOrInsertComputed(process, () => new Set())
 }
 
 export class WaitingReader {

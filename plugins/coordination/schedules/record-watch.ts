@@ -63,8 +63,7 @@ export function watchRecord(
   key: Key,
   listener: Listener,
 ): () => void {
-  const streams = streamsByHandle.get(signal) ?? new Set()
-  streamsByHandle.set(signal, streams)
+  const streams = streamsByHandle.getOrInsertComputed(signal, () => new Set())
   const caller = callerKey(store)
   const stream =
     [...streams].find(

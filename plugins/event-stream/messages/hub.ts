@@ -50,8 +50,7 @@ export class Hub implements SubscriberOwner, FeedOwner {
     // connected. So derive one now.
     const store = callerStore.with({})
     const key = callerKey(store)
-    if (!hubs.has(key)) hubs.set(key, new Hub(key, ctx, store))
-    return hubs.get(key)!
+    return hubs.getOrInsertComputed(key, () => new Hub(key, ctx, store))
   }
 
   private constructor(key: string, ctx: MethodContext, store: Store) {

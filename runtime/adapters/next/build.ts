@@ -123,9 +123,7 @@ async function statInFuture(file: string): Promise<{ mtime: Date }> {
 
 /** Returns the build in `serverDir`, which is read only once. */
 export function buildOf(serverDir: string): Build {
-  const build = builds.get(serverDir) ?? readBuild(serverDir)
-  builds.set(serverDir, build)
-  return build
+  return builds.getOrInsertComputed(serverDir, readBuild)
 }
 
 function readBuild(serverDir: string): Build {

@@ -71,8 +71,7 @@ const byServerDir = new Map<string, NextModules>()
 
 /** Returns the modules for the application whose folder `.next/server` is `serverDir`. */
 export function modulesOf(serverDir: string): NextModules {
-  if (!byServerDir.has(serverDir)) byServerDir.set(serverDir, new NextModules(serverDir))
-  return byServerDir.get(serverDir)!
+  return byServerDir.getOrInsertComputed(serverDir, () => new NextModules(serverDir))
 }
 
 export class NextModules {

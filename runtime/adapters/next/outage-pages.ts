@@ -18,8 +18,7 @@ export class OutagePages {
   /** Returns the freshness that `askStore` finds. If it finds none, tells whether the page may be served anyway. */
   async check(key: string, tags: readonly string[], askStore: AskStore): Promise<Freshness | 'in-grace'> {
     // Add the page before asking, so that a revalidation in the meantime can remove it.
-    const page = this.#pages.get(key) ?? { tags, untilMs: 0 }
-    this.#pages.set(key, page)
+    const page = this.#pages.getOrInsertComputed(key, () => ({ tags, untilMs: 0 }))
     const nowMs = systemPorts.clock.monotonicMs()
     const freshness = await askStore()
     const wasRemoved = this.#pages.get(key) !== page

@@ -10,8 +10,7 @@ export class ClientsAhead {
   readonly #byServer = new Map<string, Map<string, number>>()
 
   add(sid: string, { server, number }: Position): void {
-    const clients = this.#byServer.get(server) ?? new Map<string, number>()
-    this.#byServer.set(server, clients.set(sid, number))
+    this.#byServer.getOrInsertComputed(server, () => new Map()).set(sid, number)
   }
 
   remove(sid: string, server: string): void {

@@ -81,8 +81,7 @@ export class Losses {
       this.#waiting.clear()
       return this.add(ALL_NAMESPACES, [])
     }
-    const merged = this.#waiting.get(namespace) ?? { names: new Set(), length: 0 }
-    this.#waiting.set(namespace, merged)
+    const merged = this.#waiting.getOrInsertComputed(namespace, () => ({ names: new Set(), length: 0 }))
     if (rooms.length === 0) merged.length = Infinity
     for (const room of rooms) {
       // Measure the room as JSON, because Socket.IO also accepts rooms that are not strings.

@@ -97,8 +97,7 @@ export class Recovery {
       return
     }
     const { position } = this.#link
-    const session = this.#tracked.get(sid) ?? newSession(position)
-    this.#tracked.set(sid, session)
+    const session = this.#tracked.getOrInsertComputed(sid, () => newSession(position))
     for (const room of rooms) if (!session.rooms.has(room)) session.rooms.set(room, position)
     if (socket === undefined) return
     this.#saveSoon(sid)

@@ -20,8 +20,7 @@ export function followService(currentService: () => Service, rethrow: (error: un
   function readProperty(key: PropertyKey): unknown {
     const value = currentService()[key]
     if (typeof value !== 'function' || key in Object.prototype) return value
-    if (!forwarders.has(key)) forwarders.set(key, (...args) => callMethod(key, args))
-    return forwarders.get(key)
+    return forwarders.getOrInsert(key, (...args) => callMethod(key, args))
   }
 
   const handler: ProxyHandler<object> = {
