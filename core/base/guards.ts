@@ -27,3 +27,9 @@ export function discardPromise(returned: unknown): boolean {
 /** Whether `for await` can iterate a value asynchronously. */
 export const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> =>
   typeof value === 'object' && value !== null && Symbol.asyncIterator in value
+
+/** Whether a value is an `AbortSignal`. Checks the fields, not the class, because jsdom has its own `AbortSignal`. */
+export function isSignal(value: unknown): boolean {
+  const { aborted, addEventListener } = Object(value) as Partial<AbortSignal>
+  return typeof aborted === 'boolean' && typeof addEventListener === 'function'
+}

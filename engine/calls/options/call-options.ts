@@ -21,7 +21,7 @@ import type {
   TxnRequest,
 } from '../../../core/api/types.ts'
 import { invalidArgument } from '../../../core/base/arguments.ts'
-import { isOptionsObject } from '../../../core/base/guards.ts'
+import { isOptionsObject, isSignal } from '../../../core/base/guards.ts'
 import { numberHint } from '../../../core/base/hints.ts'
 import { joinSignals } from '../../helpers/joined-signal.ts'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
@@ -323,12 +323,6 @@ function checkTypes(options: Readonly<Record<string, unknown>>): void {
 }
 
 const isTimeout = (ms: unknown): boolean => typeof ms === 'number' && ms >= 1 && ms <= MAX_TIMEOUT_MS
-
-/** Checks the fields, not the class, because jsdom has its own `AbortSignal`. */
-function isSignal(input: unknown): boolean {
-  const { aborted, addEventListener } = Object(input) as Partial<AbortSignal>
-  return typeof aborted === 'boolean' && typeof addEventListener === 'function'
-}
 
 export function isRevision(value: unknown): value is number {
   return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0
