@@ -16,6 +16,7 @@
  * A message is given up if its error is permanent, its time limit passes, or its signal aborts. Later messages then go
  * on without it.
  */
+import { inDoubt } from '../../../engine/helpers/in-doubt.ts'
 import { sizeOfQueue } from '../../../engine/helpers/queue-sizes.ts'
 import { limitsOf } from '../../../engine/private-interfaces/call-limits.ts'
 import { codesOf } from '../../../engine/helpers/temporary-errors.ts'
@@ -288,8 +289,10 @@ class Publisher {
   }
 
   #reject(pending: Pending, error: unknown): void {
-    if (this.#remove(pending))
-      pending.result.reject(pending.isInDoubt || pending.isInFlight ? inDoubt(error) : error)
+    if (!this.#remove(pending)) return
+    // Another attempt, earlier or still in flight, may have committed the message.
+    const isInDoubt = pending.isInDoubt || pending.isInFlight
+    pending.result.reject(isInDoubt ? inDoubt(error, MAY_BE_PUBLISHED) : error)
   }
 
   /** Removes a message from the queues. Returns false if the message has been resolved or rejected already. */
@@ -302,20 +305,10 @@ class Publisher {
   }
 }
 
+const MAY_BE_PUBLISHED = 'the message may have been published nevertheless'
+
 const notInTime = (): ConcordError =>
   new ConcordError('TIMEOUT', 'publish: the message was not committed in time', {
     outcome: 'not-applied',
     retryable: true,
   })
-
-/**
- * Gives a `ConcordError` or `AbortError` the outcome `unknown`. The error may say that nothing was applied, but another
- * attempt, earlier or still in flight, may have committed the message.
- */
-function inDoubt(error: unknown): unknown {
-  if (error instanceof AbortError) return new AbortError(error.cause, 'unknown')
-  if (!ConcordError.is(error) || error.outcome === 'unknown') return error
-  const { code, message, details } = error
-  const text = `${message}; the message may have been published nevertheless`
-  return new ConcordError(code, text, { outcome: 'unknown', retryable: false, details, cause: error })
-}
