@@ -1,6 +1,15 @@
 /** What `locks.list` and `schedules.list` have in common. Both scan keys, and return a page that is sorted by name. */
 import { type Entry, isFromReadTap, type ScannedRecord } from '../../engine/plugin.ts'
 
+/** The input field that narrows a listing. */
+export const PREFIX_FIELD = {
+  type: 'string',
+  default: '',
+  strict: true,
+  allowEmpty: true,
+  description: 'only names that start with this',
+} as const
+
 /** The input fields that select a page. */
 export const pageFields = (subject: 'locks' | 'schedules') =>
   ({
