@@ -2,7 +2,7 @@
  * Keeps the data small enough for the smallest member (quota-limits.ts). There are two quotas: `quotaBytes` for all
  * data, and `heapQuotaBytes` for the part on the JavaScript heap.
  *
- * Each node checks the commands of its own callers before it proposes them (proposals.ts), and normally refuses a
+ * Each node checks the commands of its own callers before it proposes them (propose.ts), and normally refuses a
  * command that would exceed a quota. The quotas are not checked when the log is applied, so a member with too much data
  * still starts, reads and deletes. Plugins may exceed a quota by a small allowance, a "reserve" (plugin-reserves.ts).
  */

@@ -4,7 +4,7 @@
  * watches read, is not written fast enough, that history is lost and all watches end. If a backup falls behind, it has
  * to keep too many old values, and fails.
  *
- * proposals.ts passes the answers to callers' commands through `pace`. A command is applied as usual, and only its
+ * propose.ts passes the answers to callers' commands through `pace`. A command is applied as usual, and only its
  * answer is delayed, which slows a caller that awaits its writes. So writes keep their order, a small write never waits
  * behind a large one, and a delay cannot leave an outcome unknown.
  *

@@ -8,7 +8,7 @@
  *
  * The node calls `count` for each entry that it applies, and Raft's main loop calls `maybeSnapshot`, which asks
  * snapshot-schedule.ts whether a snapshot is due. If writes outrun the snapshots, pacing.ts uses `lag` to slow them
- * down, and proposals.ts finally refuses them with `refusal`.
+ * down, and propose.ts finally refuses them with `refusal`.
  *
  * | while                               | a snapshot that is due | `take`                   |
  * | ----------------------------------- | ---------------------- | ------------------------ |
