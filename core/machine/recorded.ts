@@ -321,6 +321,30 @@ export class RecordedReader {
     return new RecordedChange(type, key, revision, before, deadline, this.#caller, buffer, value, previous)
   }
 
+  /**
+   * Passes over the next change, and tells `visit` where the UTF-8 of its key is in the bytes. Returns false if there is
+   * none. It follows the same steps as `#change`, but decodes nothing, and so is several times faster. Do not mix it
+   * with `next`.
+   */
+  visitNextKey(visit: (from: number, length: number) => void): boolean {
+    const reader = this.#reader
+    while (reader.remaining > 0 && (reader.buffer[reader.offset]! & 7) > RECORD.expire) this.#head()
+    if (reader.remaining === 0) return false
+    const first = reader.u8()
+    const isPut = (first & 7) === RECORD.put
+    const wasThere = (first & CHANGE_FLAG.previous) !== 0
+    reader.varint()
+    if ((first & CHANGE_FLAG.deadline) !== 0) reader.skip(8)
+    if (wasThere) for (let field = 0; field < 3; field++) reader.varint()
+    const isInData = isPut && (first & CHANGE_FLAG.inData) !== 0
+    const source = isInData ? this.#inData(reader.varint()) : reader
+    const length = source.varint()
+    visit(source.skip(length), length)
+    if (isPut && !isInData) readEncoded(reader)
+    if (!isPut || wasThere) readEncoded(reader)
+    return true
+  }
+
   /** Returns a reader for a put's key and value, which begin at `offset` in the entry's `data` record. */
   #inData(offset: number): Reader {
     const { buffer, offset: end } = this.#reader

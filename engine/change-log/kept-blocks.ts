@@ -16,11 +16,14 @@
  * - The disk volume is full.
  * - Compaction: a user has called `compactHistory` to delete the changes up to a revision.
  */
+import type { TimeSlice } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
-import { recordedAfter } from '../../core/machine/index.ts'
+import { recordedAfter, restoreMarkIn } from '../../core/machine/index.ts'
+import { sizeOfQueue } from '../helpers/queue-sizes.ts'
 import type { ChangeBlock, ChangeStore } from '../ports.ts'
 import { Block, indexAfter } from './block.ts'
 import type { BlockWriter } from './block-writer.ts'
+import { KeyFilter, filterBytesOf, filterHashOf } from './key-filter.ts'
 import type { RecoveredBlocks } from './recovery.ts'
 import type { ChangeRetention } from './types.ts'
 
@@ -83,6 +86,10 @@ export class KeptBlocks {
   #isFreeing = false
   /** A compaction has deleted the changes up to this revision, so they must not be fetched from other members. */
   #unwantedThrough = 0
+  /** The filters of closed blocks. They are not fields of `Block`, because those are sent to other members. */
+  readonly #filters = new WeakMap<Block, KeyFilter>()
+  /** The memory limit for the filters of all blocks. */
+  readonly #maxFilterBytes = sizeOfQueue('keyFilters')
 
   constructor(
     store: ChangeStore,
@@ -328,6 +335,35 @@ export class KeptBlocks {
     if (block.after < revision) return { kind: 'kept', block }
     if (block === this.#gap?.next) return { kind: 'missing', gap: this.#gap }
     return { kind: 'dropped', keptAfter: block.after }
+  }
+
+  /**
+   * Goes back from the revision `through`, past the blocks whose filters exclude the key. Returns the revision at which
+   * a search has to go on. That is `through` itself if its block may have the key.
+   */
+  skipBack(key: string, through: number): number {
+    const hash = filterHashOf(key)
+    let reached = through
+    for (;;) {
+      const location = this.locate(reached)
+      if (location.kind !== 'kept' || this.#filters.get(location.block)?.excludes(hash) !== true)
+        return reached
+      reached = location.block.after
+    }
+  }
+
+  /**
+   * Gives a closed block its filter, unless the filters of the newer blocks would leave no room for it. Blocks that
+   * have become too old in this sense lose their filters.
+   */
+  async addFilter(block: Block, bytes: Buffer, slice: TimeSlice): Promise<void> {
+    // A restore mark stands for keys that the block does not name, so no search may skip it.
+    if (this.#filters.has(block) || restoreMarkIn(bytes) !== undefined) return
+    let roomBytes = this.#maxFilterBytes
+    const tooOld = this.#blocks.findLastIndex(({ sizeBytes }) => (roomBytes -= filterBytesOf(sizeBytes)) < 0)
+    if (!this.#blocks.includes(block, tooOld + 1)) return
+    for (let place = 0; place <= tooOld; place++) this.#filters.delete(this.#blocks[place]!)
+    this.#filters.set(block, await KeyFilter.of(bytes, slice))
   }
 
   /**

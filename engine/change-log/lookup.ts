@@ -92,6 +92,7 @@ export class Lookup {
   /**
    * Finds the changes of one key in the block that contains the revision `through`. To go further back, the caller
    * calls again with the result's `after`. Resolves with undefined if the node has dropped or compacted that revision.
+   * If the block is known to lack the key, the step instead skips it, together with all such blocks directly before it.
    */
   async search({ key, through: newest, signal }: ChangeSearch): Promise<FoundChanges | undefined> {
     checkRevision('through', newest)
@@ -112,10 +113,20 @@ export class Lookup {
         return { batches: [], after: location.gap.next.after, searchedBytes: 0, isMissing: true }
       }
 
+      if (through <= this.compaction.through) return undefined
+      const skippedTo = Math.max(this.blocks.skipBack(key, through), this.compaction.through)
+      if (skippedTo < through) return { batches: [], after: skippedTo, searchedBytes: 0 }
+
       const { block } = location
+      // Ask before loading. The open block may grow and close meanwhile, and `bytes` would lack its last keys.
+      const isClosed = block !== this.blocks.open
       const bytes = await this.blocks.load(block)
       if (bytes === undefined) return undefined
-      const batchesOfKey = await changesOfKey(bytes, key, { after: block.after, through }, slice)
+      if (isClosed) await this.blocks.addFilter(block, bytes, slice)
+      const lacksKey = this.blocks.skipBack(key, through) < through
+      const batchesOfKey = lacksKey
+        ? []
+        : await changesOfKey(bytes, key, { after: block.after, through }, slice)
       const after = Math.max(block.after, this.compaction.through)
       if (through <= after) return undefined
       const batches = batchesOfKey.filter(({ revision }) => revision > after)

@@ -1,4 +1,4 @@
-/** Finds the changes of one key in a block, or its last batch. There is no index, because every write would pay for it. */
+/** Finds the changes of one key in the bytes of a block, or the block's last batch. */
 import type { TimeSlice } from '../../core/base/time.ts'
 import { Writer } from '../../core/codec/bytes.ts'
 import { RecordedReader } from '../../core/machine/index.ts'

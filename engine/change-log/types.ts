@@ -83,7 +83,7 @@ export interface FoundChanges {
   readonly batches: readonly ChangeBatch[]
   /** The search has covered the revisions after this one. To continue it, pass this revision as `through`. */
   readonly after: Revision
-  /** Size of the searched block, in bytes. */
+  /** Size of the searched block, in bytes. 0 if the step has read no block. */
   readonly searchedBytes: number
   /**
    * The revision at which a restore replaced or removed the key, earlier than all of `batches`. The log does
@@ -150,7 +150,8 @@ export interface ChangeLog {
   /**
    * Takes one step in a backward search for the changes of a key. It searches the block of the log that
    * contains the revision `through`, up to that revision. A block holds about 128 KiB, or the changes of one
-   * log entry. The result is undefined if this node's change log has dropped the revision.
+   * log entry. The result is undefined if this node's change log has dropped the revision. A step may also
+   * skip several blocks, if the node knows from earlier searches that they lack the key.
    *
    * If the node has missed changes and can still fetch them, the search waits for them, and gives up when
    * none has arrived for 2 s. It yields to the event loop at least once, and then every 2 ms.

@@ -20,6 +20,8 @@ const FULL_MIB = {
   unapplied: 64,
   /** Changes that wait to be written to the history. */
   changes: 128,
+  /** The filters with which a search of the history skips blocks. They cover 32 times their size. */
+  keyFilters: 8,
   /** The old values that a running snapshot or backup keeps. */
   oldVersions: 256,
   /** Messages that wait to be published, or to be delivered. */
