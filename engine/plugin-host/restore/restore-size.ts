@@ -144,6 +144,8 @@ async function useOfKeys(machine: Machine, { prefix, clock }: Scope): Promise<Me
   const use = noUse()
   if (prefix === undefined) return use
   const indexes = countedIndexes(machine)
+  // A space keeps this sum for all its keys. Only a part of the keys, or their index entries, have to be counted.
+  if (prefix === '' && indexes.length === 0) return memoryUseOfSpace(machine.users)
   const slice = new TimeSlice(clock, SLICE_MS)
   for (const { key, value } of scan(machine.users, { prefix })) {
     const encoded = encodedOf(value)

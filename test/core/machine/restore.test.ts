@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { suite, test } from 'node:test'
 
-import { openStored } from '../../../core/codec/index.ts'
+import { encodedOf, openStored } from '../../../core/codec/index.ts'
 import {
   type RestorePlan,
   pluginSpace,
@@ -10,6 +10,7 @@ import {
   scan,
   stateHash,
 } from '../../../core/machine/index.ts'
+import { addUse, memoryUseOfRecord, memoryUseOfSpace, noUse } from '../../../core/machine/memory-use.ts'
 import type { Slice } from '../../../core/machine/index.ts'
 import { Log, c, contents, dump, load, plain, snapshotBytes } from '../../support/machine.ts'
 
@@ -97,6 +98,43 @@ suite('a restore', () => {
     }
     assert.equal(pluginSpace(log.machine, 'backup')!.count, 0, 'the parts are deleted')
     assert.deepEqual(dump(load(snapshotBytes(log.machine))), dump(log.machine))
+  })
+
+  test('of all keys takes no steps for the old ones, and counts those that have not expired as removed', () => {
+    const old = new Log()
+    old.commit(c.put('k1', 'saved'))
+    const restoredOver = (count: number) => {
+      const log = new Log()
+      const { space, plan } = stage(log, snapshotBytes(old.machine))
+      for (let i = 0; i < count; i++) log.commit(c.put(`k${i}`, i, { ttlMs: i < 2 ? 50 : 51 }))
+      const { machine } = log
+      const data = new Log()
+      data.commit(c.restore(space, plan))
+      const entry = {
+        ...data.entries[0]!,
+        index: machine.appliedIndex + 1,
+        clusterTime: machine.clusterTime + 50,
+      }
+      const under = restoring(machine, entry, restoreIn(entry.data)!)
+      for (let steps = 0; ; steps++) {
+        const { done, value } = under.next()
+        if (done !== true) continue
+        assert.deepEqual(contents(value.machine), { k1: 'saved' })
+        return { steps, removed: (value.result as { removed: number }).removed }
+      }
+    }
+    assert.deepEqual(restoredOver(1000), { steps: restoredOver(0).steps, removed: 998 })
+  })
+
+  test('finds the size of the old keys in the counters of their space, as it would by adding them up', () => {
+    const log = new Log()
+    for (const size of [10, 100_000, 11, 3000])
+      log.commit(...['a', 'clé', '😀', `k${size}`].map((key) => c.put(key, 'x'.repeat(size))))
+    log.commit(c.delete('k10'), c.increment('n', 1))
+    const { users } = log.machine
+    const sum = noUse()
+    for (const { key, value } of scan(users)) addUse(sum, memoryUseOfRecord(key, encodedOf(value).bytes))
+    assert.deepEqual(memoryUseOfSpace(users), sum)
   })
 
   test('gets a higher revision if the plan asks for it, within limits, once all members support that', () => {
