@@ -24,6 +24,8 @@ import { compileExample } from './nestjs-project.ts'
 
 /** The deadline of the instances' calls. A request that takes this long has waited for it. */
 const DEADLINE_MS = 8000
+/** A start of NestJS takes 3 CPU seconds, and four instances start at once beside the other stages of the gate. */
+const START_MS = 180_000
 /** The pause between requests during the outage, which only saves CPU time. */
 const REQUEST_GAP_MS = 1000
 /** The length of the list. Yoga tags its response with each product. */
@@ -181,10 +183,11 @@ async function startInstance(
     if (child.exitCode !== null) t.diagnostic(`${id} has ended: ${output.slice(-2000)}`)
   })
   const url = `http://127.0.0.1:${port}`
-  await poll(`${id} listens`, () => {
+  const listens = (): Promise<unknown> => {
     assert.equal(child.exitCode, null)
     return fetch(url, { method: 'HEAD' }).catch(() => undefined)
-  })
+  }
+  await poll(`${id} listens`, listens, START_MS)
   return { url, kill }
 }
 
@@ -276,7 +279,8 @@ describe(
   'two instances share responses within a release, and an edit during an outage or a deploy reaches both',
   { concurrency: 2 },
   () => {
-    for (const [title, program] of Object.entries(PROGRAMS)) test(title, (t) => editDuringOutage(t, program))
+    for (const [title, program] of Object.entries(PROGRAMS))
+      test(title, { timeout: 600_000 }, (t) => editDuringOutage(t, program))
   },
 )
 

@@ -102,7 +102,8 @@ const PENDING_IN_STALLS = [
   'ConcordNodeCutOff',
 ]
 
-test('three nodes with Prometheus', async (t) => {
+// The time limit covers all subtests together, which take a minute of CPU time.
+test('three nodes with Prometheus', { timeout: 600_000 }, async (t) => {
   const beganMs = Date.now()
   const nodes = await monitoredCluster(t)
   const targets = nodes.map(({ target }) => target)
