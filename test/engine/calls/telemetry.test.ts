@@ -148,6 +148,8 @@ test('log writes, snapshots and their loading are reported, and replays are mark
 })
 
 test('a long log is replayed in order, in slices between which the event loop turns', async (t) => {
+  // On a running clock, a slice that has had to wait for the event loop would last longer.
+  const clock = stopSystemClock(t)
   const dir = await temporary(t)
   const before = await fileNode(t, dir)
   for (let n = 0; n < 20; n++) await before.put('a', `${n}`.padEnd(10_000))
@@ -164,7 +166,7 @@ test('a long log is replayed in order, in slices between which the event loop tu
         passes.push(pass)
         setImmediate(() => pass++)
         // Longer than a slice.
-        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 6)
+        clock.nowMs += 6
       })
     },
   })
