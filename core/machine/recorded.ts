@@ -336,11 +336,10 @@ export class RecordedReader {
     reader.varint()
     if ((first & CHANGE_FLAG.deadline) !== 0) reader.skip(8)
     if (wasThere) for (let field = 0; field < 3; field++) reader.varint()
-    const isInData = isPut && (first & CHANGE_FLAG.inData) !== 0
-    const source = isInData ? this.#inData(reader.varint()) : reader
+    const source = isPut && (first & CHANGE_FLAG.inData) !== 0 ? this.#inData(reader.varint()) : reader
     const length = source.varint()
     visit(source.skip(length), length)
-    if (isPut && !isInData) readEncoded(reader)
+    if (isPut && source === reader) readEncoded(reader)
     if (!isPut || wasThere) readEncoded(reader)
     return true
   }

@@ -343,12 +343,10 @@ export class KeptBlocks {
    */
   skipBack(key: string, through: number): number {
     const hash = filterHashOf(key)
-    let reached = through
-    for (;;) {
-      const location = this.locate(reached)
-      if (location.kind !== 'kept' || this.#filters.get(location.block)?.excludes(hash) !== true)
-        return reached
-      reached = location.block.after
+    for (let at = through; ;) {
+      const location = this.locate(at)
+      if (location.kind !== 'kept' || this.#filters.get(location.block)?.excludes(hash) !== true) return at
+      at = location.block.after
     }
   }
 

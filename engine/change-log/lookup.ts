@@ -113,7 +113,6 @@ export class Lookup {
         return { batches: [], after: location.gap.next.after, searchedBytes: 0, isMissing: true }
       }
 
-      if (through <= this.compaction.through) return undefined
       const skippedTo = Math.max(this.blocks.skipBack(key, through), this.compaction.through)
       if (skippedTo < through) return { batches: [], after: skippedTo, searchedBytes: 0 }
 
@@ -124,12 +123,10 @@ export class Lookup {
       if (bytes === undefined) return undefined
       if (isClosed) await this.blocks.addFilter(block, bytes, slice)
       const lacksKey = this.blocks.skipBack(key, through) < through
-      const batchesOfKey = lacksKey
-        ? []
-        : await changesOfKey(bytes, key, { after: block.after, through }, slice)
+      const found = lacksKey ? [] : await changesOfKey(bytes, key, { after: block.after, through }, slice)
       const after = Math.max(block.after, this.compaction.through)
       if (through <= after) return undefined
-      const batches = batchesOfKey.filter(({ revision }) => revision > after)
+      const batches = found.filter(({ revision }) => revision > after)
       const result = { batches, after, searchedBytes: bytes.length }
       const mark = restoreMarkIn(bytes)
       const isRestored = mark !== undefined && mark.revision <= through && key.startsWith(mark.prefix)
