@@ -26,7 +26,7 @@ for (const waitMs of [3000, 12_000]) {
       }),
     })
     const plugins = { coordination: true, slow: true } as never
-    const cluster = await testCluster({ nodes: 1, config: { use: [slow], plugins } })
+    const cluster = await testCluster({ nodes: 2, config: { use: [slow], plugins } })
     t.after(() => cluster.close())
     const { db } = await cluster.leader()
     const signals: AbortSignal[] = []
@@ -34,8 +34,13 @@ for (const waitMs of [3000, 12_000]) {
       signals.push(signal)
       void (db as unknown as WithSlow).slow.write({ timeoutMs: 60_000 })
     }
-    await db.schedule('job', '0 3 1 1 *', job, { ttl: 1, retries: 1, onError() {} })
+    const options = { ttl: 1, retries: 1, onError() {} }
+    await db.schedule('job', '0 3 1 1 *', job, options)
     const waiting = db.schedules.run({ name: 'job', wait: true, timeoutMs: 60_000 })
+    await cluster.until(() => signals.length === 1)
+    // This process would take an expired run for lost, and repeat it.
+    const other = cluster.nodes.find((node) => node.db !== db)!
+    await other.db.schedule('job', '0 3 1 1 *', job, options)
     await cluster.advance(waitMs)
     gate.resolve()
     assert.equal((await cluster.settle(waiting)).run?.outcome, 'ok')
