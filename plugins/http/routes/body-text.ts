@@ -1,6 +1,6 @@
 /** Decodes the body of a request in the charset that its `Content-Type` names. Invalid bytes are refused. */
 import { MIMEType, TextDecoder } from 'node:util'
-import { encodingOf } from '../../../engine/helpers/text.ts'
+import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js'
 import { quote } from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 import { mediaType } from './route-call.ts'
@@ -16,7 +16,7 @@ export function decodeBody(
 ): string {
   const charset = charsetOf(contentType)
   const readsMark = kind === 'json' || charset === 'utf-16'
-  const encoding = readsMark ? encodingOf(bytes, charset) : charset
+  const encoding = (readsMark ? getBOMEncoding(bytes) : undefined) ?? charset
   try {
     return new TextDecoder(encoding, { fatal: true, ignoreBOM: !readsMark }).decode(bytes)
   } catch (error) {
