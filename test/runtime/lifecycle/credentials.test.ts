@@ -52,7 +52,7 @@ test('hiding ends on megabytes of text that nearly match', () => {
 
 test('a log line hides credentials in its message, its fields and its errors', async (t) => {
   const lines: string[] = []
-  const logger = pino({ level: 'warn' }, { write: (line) => void lines.push(line) })
+  const logger = pino({ level: 'warn', base: null }, { write: (line) => void lines.push(line) })
   const quoter = definePlugin({
     name: 'quoter',
     version: '1.0.0',
@@ -64,5 +64,7 @@ test('a log line hides credentials in its message, its fields and its errors', a
   })
   await memoryNode(t, { log: { logger }, use: [quoter], plugins: { quoter: true } as object })
   assert.equal(lines.filter((line) => line.includes('quoted: ')).length, HIDDEN.length)
-  assert.doesNotMatch(lines.join(''), /hun/)
+  // The stack traces name the checkout, whose path may have these letters too.
+  const checkout = new URL('../../../', import.meta.url).href
+  assert.doesNotMatch(lines.join('').replaceAll(checkout, ''), /hun/)
 })
