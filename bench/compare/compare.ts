@@ -18,7 +18,7 @@ import { LIMIT, verdictOf } from './verdict.ts'
 const TURNS = { warm: 10, measured: 12 }
 /** The groups whose turns take long. In `start`, each turn starts a process, which leaves nothing to warm. */
 const FEWER_TURNS: Readonly<Record<string, TurnCounts>> = {
-  features: { warm: 3, measured: 6 },
+  features: { warm: 2, measured: 6 },
   start: { warm: 0, measured: 3 },
 }
 

@@ -1,13 +1,14 @@
 /** What `compare` measures. A turn makes a fixed number of calls, so both builds do the same work. All writes are durable. */
 import { join } from 'node:path'
 import { type Concord, type Config, connect, type Store } from '../../runtime/index.ts'
-import { featureRows } from '../features/rows.ts'
+import { featureRows, type Row } from '../features/rows.ts'
 import { Connection } from '../http/connection.ts'
 import { KEY, VALUE } from '../http/requests.ts'
 import { expect } from '../measure.ts'
 import { operations } from '../operations.ts'
 import { freePorts } from '../servers.ts'
 import { type Started, startNode, startThree, withPlugins } from '../single/nodes.ts'
+import type { Figures } from '../single/rounds.ts'
 import { residentBytes, usedBy } from '../single/usage.ts'
 import { openStore, temporaryDirectory } from '../stores.ts'
 import { fill, strings, type Subject } from '../subject.ts'
@@ -21,6 +22,8 @@ import { CPU, type Turn, turnOf } from '../turns.ts'
 type Group = (stack: AsyncDisposableStack) => Promise<Record<string, Turn>>
 
 const KEYS = 16_384
+/** Of the keys and calls of the suite `features`, which would take minutes with two builds. */
+const FEATURES_SHARE = 1 / 3
 const { put, get, putMany } = operations
 
 export const GROUPS: Readonly<Record<string, Group>> = {
@@ -103,13 +106,20 @@ export const GROUPS: Readonly<Record<string, Group>> = {
     }
   },
 
-  async features(stack) {
-    // A row fills its stores in its first turn, which is not measured. So a pair that repeats one row fills no others.
-    const turns = Object.entries(featureRows()).map(([name, row]): [string, Turn] => {
-      let feature: Turn | undefined
-      return [name, async () => (feature ??= (await row.prepare(stack)).feature)()]
-    })
-    return Object.fromEntries(turns)
+  async features() {
+    // Only one row has its stores open, because idle nodes use CPU time too. Its first turn, a warm-up, fills them.
+    let stack = new AsyncDisposableStack()
+    let current: { readonly row: Row; readonly feature: Turn } | undefined
+    const run = async (row: Row): Promise<Figures> => {
+      if (current?.row !== row) {
+        await stack.disposeAsync()
+        stack = new AsyncDisposableStack()
+        current = { row, feature: (await row.prepare(stack)).feature }
+      }
+      return current.feature()
+    }
+    const rows = Object.entries(featureRows(FEATURES_SHARE))
+    return Object.fromEntries(rows.map(([name, row]) => [name, () => run(row)]))
   },
 
   async start(stack) {

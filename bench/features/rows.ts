@@ -30,7 +30,7 @@ const LINE_FEED = 10
 /** So many profiles have about 100 kB as JSON. */
 const PROFILES_IN_LARGE = 750
 
-/** @param share of the full numbers of keys and calls. Below 1, the rows only check their results. */
+/** @param share of the full numbers of keys and calls. The names and the targets of the rows assume 1. */
 export function featureRows(share = 1): Readonly<Record<string, Row>> {
   const sized = (count: number): number => Math.ceil(count * share)
   const keyCount = sized(50_000)
