@@ -26,7 +26,8 @@ async function list(call: RouteCall): Promise<unknown> {
   const { prefix = '', cursor, limit = LIMIT_MAX, keys_only: keysOnly, with_ttl: withTtl } = query
   const minRevision = query['min_revision'] as number | undefined
   const after = cursor === undefined ? undefined : keyIn(cursor as string)
-  const entries = call.store.entries({ prefix: prefix as string, after, minRevision, ...call.memory.options })
+  const range = { prefix: prefix as string, after, keysOnly: keysOnly === true }
+  const entries = call.store.entries({ ...range, minRevision, ...call.memory.options })
   const shape = withTtl === true ? valueAndTtl : valueOnly
   const texts: (readonly [string, string])[] = []
   let bytes = 0
