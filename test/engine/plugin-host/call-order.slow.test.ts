@@ -325,7 +325,10 @@ test('the operations that wait for each other have a bound, which is free again 
 })
 
 test('an operation with a place may try a lock, but only one without a place may wait for it', async (t) => {
-  const locking = (options: object) => (call: OperationCall) => call.store.lock('a', options, () => 'held')
+  const locking =
+    (options: object) =>
+    ({ store }: OperationCall) =>
+      store.lock('a', options, () => 'held')
   const locks = {
     waiting: writing(locking({})),
     trying: writing(locking({ waitMs: 0 })),
