@@ -197,7 +197,7 @@ test('at the bound, listings wait their turn, and idle ones make room', async (t
 
   await clock.advance(1000)
   await assert.rejects(held[1]!.toArray(), ({ code, details }: ConcordError) => {
-    assert.deepEqual([code, details?.['cursor']], ['SNAPSHOT_TOO_OLD', 'k/1255'])
+    assert.deepEqual([code, details?.['cursor']], ['SNAPSHOT_TOO_OLD', 'k/1031'])
     return true
   })
 })
