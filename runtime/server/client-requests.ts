@@ -8,12 +8,11 @@
  *
  * Invariants:
  * - A request is in one place at a time: it waits in `#normal` or `#urgent`, or it is in `#running`.
- * - A running request counts against the limits of its queue, from `#start` until `#park` or `#onAnswered`.
+ * - A running request counts against the limits of its queue, from `#start` until `#onAnswered`.
  */
 import { reusableAbort } from '../../core/base/abort-listeners.ts'
 import { MalformedError } from '../../core/codec/bytes.ts'
 import { AbortError, ConcordError } from '../../core/errors.ts'
-import { type ObservedSignal, ON_WAIT } from '../../engine/calls/order/timed-waits.ts'
 import { ReadMemory } from '../../engine/node/read-memory.ts'
 import { inMicrotask } from '../../engine/helpers/deferred.ts'
 import type { Message } from '../protocol/frames.ts'
@@ -42,8 +41,6 @@ const LARGE_WRITE_BYTES = 1024
 const noRoomToWait = (): ConcordError =>
   new ConcordError('OVERLOADED', 'too many requests of clients wait on this node; make fewer calls at once')
 
-const signalOf = ({ abort }: InFlight): ObservedSignal => abort.signal
-
 type Queue = RequestQueue<Received>
 
 interface RequestParts extends Omit<AnswerParts, 'onAnswered'> {
@@ -71,8 +68,7 @@ export class ClientRequests {
    * have left their queues, but their failures still take memory, so they need a limit of their own.
    */
   #unreadCancellations = 0
-  /** These three exist only while the session closes, for `writesAnswered` and `allAnswered`. */
-  #lastWrites: Set<InFlight> | undefined
+  /** These two exist only while the session closes, once `writesAnswered` or `allAnswered` has had to wait. */
   #writesAnswered: PromiseWithResolvers<void> | undefined
   #allAnswered: PromiseWithResolvers<void> | undefined
 
@@ -145,8 +141,6 @@ export class ClientRequests {
     if (id > this.#closingIds.lastId) this.#closingIds.lastId = id
     this.#running.add(request)
     queue.began(request)
-    // Parking starts further requests, which must not happen in the middle of this call.
-    signalOf(request)[ON_WAIT] = () => inMicrotask(() => this.#park(request))
 
     const onError = (error: unknown): void => fail(this.#parts, request, error)
     try {
@@ -157,12 +151,6 @@ export class ClientRequests {
     }
   }
 
-  #park(request: InFlight): void {
-    if (this.#running.get(request.id) !== request || !request.queue.park(request)) return
-    this.#parts.output.sendParked(request.id)
-    this.#parts.onOwnRoom()
-  }
-
   /** Releases what an answered request held. */
   #onAnswered(request: InFlight): void {
     const { output, iterators } = this.#parts
@@ -170,13 +158,11 @@ export class ClientRequests {
     // The request may have opened an iterator after the connection had ended, which nothing else would close.
     if (output.hasEnded) iterators.closeAll()
     iterators.answered(request.memory)
-    signalOf(request)[ON_WAIT] = undefined
     this.#recycleAbort(request)
     request.queue.ended(request)
     this.#parts.onOwnRoom()
     if (this.#running.size === 0) this.#allAnswered?.resolve()
-    if (this.#lastWrites?.delete(request) === true && this.#lastWrites.size === 0)
-      this.#writesAnswered?.resolve()
+    if (this.#writesAnswered !== undefined && !this.#hasRunningWrites) this.#writesAnswered.resolve()
   }
 
   #recycleAbort({ abort, head }: InFlight): void {
@@ -252,8 +238,7 @@ export class ClientRequests {
 
   /** Resolves when the running writes are answered, or at `end`. Undefined if there are none. Call it only once. */
   writesAnswered(): Promise<void> | undefined {
-    this.#lastWrites = new Set(this.#running.all().filter(({ head }) => isWrite(head)))
-    if (this.#lastWrites.size > 0) this.#writesAnswered = Promise.withResolvers()
+    if (this.#hasRunningWrites) this.#writesAnswered = Promise.withResolvers()
     return this.#writesAnswered?.promise
   }
 
@@ -270,6 +255,10 @@ export class ClientRequests {
     this.#writesAnswered?.resolve()
     this.#dropWaiting()
     this.abortAll(GAVE_UP)
+  }
+
+  get #hasRunningWrites(): boolean {
+    return this.#running.all().some(({ head }) => isWrite(head))
   }
 
   #dropWaiting(): void {

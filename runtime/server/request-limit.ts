@@ -33,8 +33,6 @@ export class RequestLimit {
   waitingBytes = 0
   /** Once `waitingBytes` reaches this, each client may have only a few waiting requests. */
   readonly maxWaitingBytes = sizeOfQueue('requests')
-  /** The memory that is left for further parked requests (`RequestQueue.park`). The queues keep it up to date. */
-  freeParkingBytes = sizeOfQueue('heldCalls')
 
   constructor(max: number) {
     this.#max = max

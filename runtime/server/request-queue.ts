@@ -30,12 +30,6 @@ const MAX_WAITING_BYTES = 24 * 1024 * 1024
 /** The assumed memory of a waiting request, in addition to its size on the wire. */
 const REQUEST_BYTES = 256
 
-/**
- * The assumed memory of a parked request. Its values count eight times, because they are decoded and copied. That also
- * leaves room for all parked writes in the node's queue of writes, which they may enter at the same moment.
- */
-const parkedBytesOf = ({ bytes }: Sized): number => 4096 + 8 * bytes
-
 interface Sized {
   readonly id: number
   /** The size of the request on the wire. */
@@ -47,15 +41,14 @@ export interface Running extends Sized {
   /** What it counts against the shared limit on running writes: either `bytes` or 0. */
   readonly writeBytes: number
   /**
-   * The limits on the number of requests in which it takes a place. Its bytes count unless it is parked. After the
-   * start, only the queue changes this.
+   * The limits on the number of requests in which it takes a place. Its bytes count in any case. After the start, only
+   * the queue changes this.
    *
    * - `client-and-node`: the client's own limit, and the one that all clients share. This is the normal case.
    * - `client`: its answer waits to be sent. A client that reads slowly must not hold up the others.
    * - `none`: it is a `next`, which may wait indefinitely for a stream's next page. Iterators have a limit of their own.
-   * - `parking`: see `RequestQueue.park`.
    */
-  countsIn: 'client-and-node' | 'client' | 'none' | 'parking'
+  countsIn: 'client-and-node' | 'client' | 'none'
 }
 
 export class RequestQueue<Request extends Sized> {
@@ -128,25 +121,7 @@ export class RequestQueue<Request extends Sized> {
     this.limit.end()
   }
 
-  /**
-   * "Parks" a request that has to wait for earlier calls on its keys. Until it ends, it counts only against the memory
-   * for parked requests, so thousands of calls on one key do not hold up a call on another. Returns false, and leaves
-   * the request in its limits, if that memory is used up.
-   */
-  park(request: Running): boolean {
-    const bytes = parkedBytesOf(request)
-    if (request.countsIn !== 'client-and-node' || bytes > this.limit.freeParkingBytes) return false
-    this.limit.freeParkingBytes -= bytes
-    this.ended(request)
-    request.countsIn = 'parking'
-    return true
-  }
-
   ended(request: Running): void {
-    if (request.countsIn === 'parking') {
-      this.limit.freeParkingBytes += parkedBytesOf(request)
-      return
-    }
     this.#runningBytes -= request.bytes
     if (request.countsIn !== 'none') this.#running--
     this.#writeBytes -= request.writeBytes

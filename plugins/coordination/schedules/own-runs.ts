@@ -26,8 +26,6 @@ export class OwnRuns {
   /** Settles when the latest run has ended. */
   work: Promise<void> | undefined
   readonly #parts: OwnRunsParts
-  /** The run of `ended`, while it still renews its key. */
-  #unrecorded: Run | undefined
   /** A claim with `nextId` has been sent, and may be in the record. */
   #mayHaveClaimed = false
 
@@ -48,15 +46,7 @@ export class OwnRuns {
   noteStep({ step, ownState }: StoredStep): void {
     this.#mayHaveClaimed = step.claimed !== undefined
     // A run that has ended during the write is not in this step, and waits for the next one.
-    if (ownState.ended === undefined) return
-    this.ended = undefined
-    this.stopRenewingEnded()
-  }
-
-  /** Lets the key of an ended run expire, unless a step deletes it. */
-  stopRenewingEnded(): void {
-    this.#unrecorded?.stopRenewing()
-    this.#unrecorded = undefined
+    if (ownState.ended !== undefined) this.ended = undefined
   }
 
   /**
@@ -77,7 +67,6 @@ export class OwnRuns {
     // Let `await db.schedule(…)` return first, so that the job can use the returned schedule.
     await new Promise<void>((resolve) => clock.soon(resolve))
     this.ended = await run.perform(job, onError)
-    this.#unrecorded = run
     this.running = undefined
     onEnded()
   }

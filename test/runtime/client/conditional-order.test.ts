@@ -115,26 +115,6 @@ test('a node that closes finishes a conditional write, and the writes behind it'
   await closed
 })
 
-test('a client that gives no verdict does not keep its node from closing', async (t) => {
-  const clock = stopSystemClock(t)
-  const dir = await temporary(t)
-  const node = await fileNode(t, dir)
-  await node.put('k', 0)
-  const client = new RawClient(t, join(dir, 'data', 'endpoint.sock'))
-  await client.sendHello()
-  const putIf = { head: { method: 'putIf', key: 'k', value: 0, asks: true }, values: [1] }
-  client.send({ id: 1, ...putIf }, { id: 2, ...putIf })
-  await client.message(({ id }) => id === 2)
-  await client.message(({ id }) => id === 1)
-  const closed = node.close()
-  clock.tick(1000)
-  await closed
-  for (const failed of [1, 2]) {
-    const { head } = await client.message(({ id, kind }) => id === failed && kind === KIND.failure)
-    assert.partialDeepStrictEqual(head, { code: 'STOPPED', outcome: 'not-applied' })
-  }
-})
-
 test('after a lost connection, the outcome is unknown only if the condition has held', async (t) => {
   for (const [holds, outcome] of [
     [false, 'not-applied'],
