@@ -104,7 +104,7 @@ export class Kv extends StoreMethods {
   override [INVOKE_METHOD](name: string, args: readonly unknown[]): Promise<unknown> | undefined {
     const { parts, scope, caller, within } = this.#context
     const calledBy = within === undefined ? caller : `${caller} ${within}`
-    const mayWait = scope?.steps === undefined
+    const mayWait = scope?.mayWait ?? true
     return parts.methods?.call(name, this, args, { calledBy, mayWait, isStep: scope !== undefined })
   }
 

@@ -72,6 +72,8 @@ interface Scope {
   readonly within: string
   /** Keeps the operation's writes in order with the other calls of its caller. */
   readonly steps: Steps | undefined
+  /** False if the operation has a place in its caller's order, or was called by one that has. */
+  readonly mayWait: boolean
 }
 
 interface StoreSettings {

@@ -331,11 +331,13 @@ test('an operation with a place may try a lock, but only one without a place may
       store.lock('a', options, () => 'held')
   const locks = {
     waiting: writing(locking({})),
+    nesting: writing(({ store }) => call(store, 'long')),
     trying: writing(locking({ waitMs: 0 })),
     long: declared({ effect: 'write', timeoutMs: 60_000, run: locking({}) }),
   }
   const db = await nodeWith(t, locks, { plugins: { coordination: true } })
-  assert.match((await rejection(call(db, 'waiting'))).message, /Replace touches with timeoutMs/)
+  for (const name of ['waiting', 'nesting'])
+    assert.match((await rejection(call(db, name))).message, /Replace touches with timeoutMs/)
   assert.equal(await call(db, 'trying'), 'held')
   const lock = await db.lock('a')
   const [result] = await Promise.all([call(db, 'long'), lock.release()])
