@@ -12,6 +12,7 @@
  */
 import { ConcordError } from '../../../core/errors.ts'
 import type { CallRequest } from '../../../core/api/hook-events.ts'
+import { WeakBag } from '../../helpers/weak-bag.ts'
 import type { Clock, Timer } from '../../ports.ts'
 import type { Admission, Admitted } from './admission.ts'
 
@@ -35,11 +36,11 @@ export interface Monitoring {
 }
 
 interface Monitored {
-  /** Weak, because a reader may drop its stream without closing it. */
-  readonly stream: WeakRef<MonitoredStream>
   readonly requests: CallRequest[]
   /** The previous check has failed with a retryable error. */
   hasFailed: boolean
+  /** Takes the stream off the list. */
+  unlist: () => void
 }
 
 const NOT_MONITORED: Monitoring = { add: () => undefined, stop: () => undefined }
@@ -47,23 +48,22 @@ const NOT_MONITORED: Monitoring = { add: () => undefined, stop: () => undefined 
 export class AccessMonitor {
   readonly #clock: Clock
   readonly #admission: Admission
-  readonly #all = new Set<Monitored>()
-  readonly #collected = new FinalizationRegistry<Monitored>((monitored) => this.#remove(monitored))
+  readonly #all: WeakBag<MonitoredStream, Monitored>
   #timer: Timer | undefined
   #isClosed = false
 
   constructor(clock: Clock, admission: Admission) {
     this.#clock = clock
     this.#admission = admission
+    this.#all = new WeakBag(clock, (monitored) => this.#remove(monitored))
   }
 
   /** Monitors a stream until `stop`, or until the stream is garbage-collected. */
   start(stream: MonitoredStream, admitted?: Admitted): Monitoring {
     const canRefuse = this.#admission.authorizes || this.#admission.gate !== undefined
     if (!canRefuse || this.#isClosed) return NOT_MONITORED
-    const monitored: Monitored = { stream: new WeakRef(stream), requests: [], hasFailed: false }
-    this.#all.add(monitored)
-    this.#collected.register(stream, monitored, monitored)
+    const monitored: Monitored = { requests: [], hasFailed: false, unlist: NOT_MONITORED.stop }
+    monitored.unlist = this.#all.add(stream, monitored)
     this.#schedule()
     const monitoring = this.#monitoringOf(monitored)
     if (admitted !== undefined) monitoring.add(admitted)
@@ -72,7 +72,7 @@ export class AccessMonitor {
 
   close(): void {
     this.#isClosed = true
-    for (const monitored of this.#all) this.#remove(monitored)
+    this.#clock.cancel(this.#timer)
   }
 
   /** Separate from `start`, so that these closures cannot keep the stream from being garbage-collected. */
@@ -86,9 +86,8 @@ export class AccessMonitor {
   }
 
   #remove(monitored: Monitored): void {
-    if (!this.#all.delete(monitored)) return
-    this.#collected.unregister(monitored)
-    if (this.#all.size > 0) return
+    monitored.unlist()
+    if (!this.#all.isEmpty) return
     this.#clock.cancel(this.#timer)
     this.#timer = undefined
   }
@@ -98,11 +97,11 @@ export class AccessMonitor {
       this.#timer = undefined
       this.#schedule()
       const refusal = this.#admission.gate?.refusal()
-      for (const monitored of this.#all) this.#check(monitored, refusal)
+      for (const [stream, monitored] of this.#all) this.#check(stream, monitored, refusal)
     })
   }
 
-  #check(monitored: Monitored, refusal: Error | undefined): void {
+  #check(stream: MonitoredStream, monitored: Monitored, refusal: Error | undefined): void {
     try {
       if (refusal !== undefined) throw refusal
       for (const request of monitored.requests) this.#admission.reauthorize(request)
@@ -114,7 +113,7 @@ export class AccessMonitor {
         return
       }
       this.#remove(monitored)
-      monitored.stream.deref()?.end(error)
+      stream.end(error)
     }
   }
 }

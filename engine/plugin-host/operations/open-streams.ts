@@ -4,11 +4,12 @@
  */
 import type { Caller } from '../../../core/api/hook-events.ts'
 import { closable, closeIterator } from '../../helpers/close-source.ts'
+import { WeakBag } from '../../helpers/weak-bag.ts'
+import type { Clock } from '../../ports.ts'
 import type { OperationStream, StreamEnd } from './operation-stream.ts'
 
 /** One stream on the list. */
 interface Listed {
-  readonly stream: WeakRef<OperationStream>
   readonly caller: Caller
   /** Must not reference the stream, which could then never be collected. */
   readonly dropped: ((end: StreamEnd) => void) | undefined
@@ -41,27 +42,22 @@ export class StreamSource {
 export class OpenStreams {
   /** The node is stopping because the application has closed it, and not because it has failed. */
   isClosedByApplication = false
-  readonly #listed = new Map<WeakKey, Listed>()
-  readonly #collected = new FinalizationRegistry<WeakKey>((id) => {
-    const listed = this.#listed.get(id)
-    this.#listed.delete(id)
-    listed?.dropped?.({ error: undefined, records: 0 })
-  })
+  readonly #listed: WeakBag<OperationStream, Listed>
 
-  /**
-   * @param id identifies the stream for `delete`; must not reference it.
-   * @param dropped called when the stream was dropped before its end, and collected.
-   */
-  add(id: WeakKey, stream: OperationStream, caller: Caller, dropped: Listed['dropped']): void {
-    this.#listed.set(id, { stream: new WeakRef(stream), caller, dropped })
-    this.#collected.register(stream, id, id)
+  constructor(clock: Clock) {
+    this.#listed = new WeakBag(clock, ({ dropped }) => dropped?.({ error: undefined, records: 0 }))
   }
 
-  delete(id: WeakKey): void {
-    if (this.#listed.delete(id)) this.#collected.unregister(id)
+  /**
+   * Returns the function that takes the stream off the list.
+   *
+   * @param dropped called when the stream was dropped before its end, and collected.
+   */
+  add(stream: OperationStream, caller: Caller, dropped: Listed['dropped']): () => void {
+    return this.#listed.add(stream, { caller, dropped })
   }
 
   end(error: unknown, isMeant: (caller: Caller) => boolean): void {
-    for (const { stream, caller } of this.#listed.values()) if (isMeant(caller)) stream.deref()?.end(error)
+    for (const [stream, { caller }] of this.#listed) if (isMeant(caller)) stream.end(error)
   }
 }
