@@ -180,7 +180,11 @@ export async function query(call: Call, input: QueryInput): Promise<EntryReader>
   const { limit, offset = 0, values = true } = input
   const sorting = readOrder(input.order, input.after)
   const read = withSkipped(input)
-  const search = await searchFor(withMemoryBudget(call), input, { ...read, sorting })
+  const search = await searchFor(withMemoryBudget(call), input, {
+    after: read.after,
+    limit: read.limit,
+    sorting,
+  })
   if (sorting !== undefined) return sorted(call, search, sorting, read)
   const scan = search.scan(limit, (record) => (search.matches > offset ? record.entry(values) : undefined))
   await scan.opened()
@@ -193,7 +197,7 @@ export async function query(call: Call, input: QueryInput): Promise<EntryReader>
  */
 const withMemoryBudget = (call: Call): Call => ({
   ...call,
-  scan: (range, pick) => call.scan({ ...range, memory: call.memory }, pick),
+  scan: (range, pick) => call.scan(Object.assign({}, range, { memory: call.memory }), pick),
 })
 
 /**

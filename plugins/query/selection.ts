@@ -93,24 +93,31 @@ export function boundsOf(input: SelectionInput): KeyBounds {
 }
 
 /** The prefix, or the longer fixed start of the glob. */
-export function fixedPrefixOf({ prefix = '', glob = '' }: SelectionInput): string {
+export function fixedPrefixOf({ prefix = '', glob }: SelectionInput): string {
+  if (glob === undefined) return prefix
   const { start } = compileGlob(glob)
   return start.startsWith(prefix) ? start : prefix
 }
 
 function checkLengths({ prefix, suffix, contains, glob, range = [] }: SelectionInput): void {
+  checkLength('prefix', prefix)
+  checkLength('suffix', suffix)
+  checkLength('contains', contains)
+  checkLength('glob', glob)
+  checkLength('range[0]', range[0])
+  checkLength('range[1]', range[1])
+}
+
+function checkLength(field: string, text = ''): void {
   const { length } = SELECTOR_LIMITS
-  const texts = { prefix, suffix, contains, glob, 'range[0]': range[0], 'range[1]': range[1] }
-  for (const [field, text = ''] of Object.entries(texts)) {
-    if (text.length > length)
-      throw invalidArgument(field, `${text.length} characters`, `at most ${length}`, { described: true })
-  }
+  if (text.length > length)
+    throw invalidArgument(field, `${text.length} characters`, `at most ${length}`, { described: true })
 }
 
 /** @throws `INVALID_ARGUMENT`, and `PLUGIN_FAILED` if a regular expression needs a package that is not installed. */
 export async function readSelection(input: SelectionInput): Promise<Selected> {
   const { suffix = '', contains = '', glob, regex, pattern, where } = input
-  const bounds = boundsOf(input)
+  const { prefix, from, to } = boundsOf(input)
   const keyTests: KeyTest[] = []
   if (suffix !== '') keyTests.push((key) => key.endsWith(suffix))
   if (contains !== '') keyTests.push((key) => key.includes(contains))
@@ -121,7 +128,9 @@ export async function readSelection(input: SelectionInput): Promise<Selected> {
   if (pattern !== undefined) keyTests.push(await readRegex(pattern, 'pattern'))
   const valueTest = where === undefined ? undefined : readWhere(where)
   return {
-    ...bounds,
+    prefix,
+    from,
+    to,
     matches: (record, observed) =>
       keyTests.every((test) => test(record.key)) && (valueTest === undefined || valueTest(record, observed)),
   }

@@ -146,7 +146,10 @@ function rangesFor(
       break
     }
     if (ranges.length * values.length > MAX_RANGES) break
-    ranges = ranges.flatMap(({ equal = [] }) => values.map((value) => ({ equal: [...equal, value] })))
+    const narrower: MemberRange[] = []
+    for (const { equal = [] } of ranges)
+      for (const value of values) narrower.push({ equal: [...equal, value] })
+    ranges = narrower
   }
   // If the range is still `{}`, nothing has narrowed it. An empty list, as from `in: []`, means that no key matches.
   const [first] = ranges
