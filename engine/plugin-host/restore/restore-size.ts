@@ -211,7 +211,7 @@ class RestoredSize {
 
   add(chunk: Uint8Array): void {
     try {
-      for (const record of this.#parser?.records(chunk) ?? []) {
+      for (const record of this.#parser?.bareRecords(chunk) ?? []) {
         const { space, key, bytes } = record
         // Count the application's keys, and the keys of the restored plugins. From Concord's own records ('facts'),
         // collect the definitions of new indexes. Facts come first in a backup, so every index is known before the

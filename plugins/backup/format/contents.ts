@@ -58,7 +58,7 @@ export async function* usersKeys(
 /** Yields the records that this chunk completes. Any error but `UNSUPPORTED` is reported as damage of the backup. */
 function* recordsIn(parser: StateParser, chunk: Uint8Array): Generator<StateRecord, void, undefined> {
   try {
-    for (const record of parser.records(chunk)) yield new BackupRecord(record)
+    for (const record of parser.bareRecords(chunk)) yield new BackupRecord(record)
   } catch (error) {
     throw ConcordError.is(error) && error.code === 'UNSUPPORTED' ? error : damaged((error as Error).message)
   }
