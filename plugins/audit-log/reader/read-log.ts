@@ -122,15 +122,34 @@ export async function hasEntry(dir: string, { seq, hash }: Head): Promise<boolea
   return hasNewFile && hasEntry(dir, { seq, hash })
 }
 
-/** Yields the matching entries oldest first, as the lines of a JSONL or CSV file, including their line ends. */
-export async function* exported(
+/** The most lines in a row that `take` returns. The stream then calls `next`, where it can let the event loop run. */
+const MAX_AT_ONCE = 32
+
+/**
+ * Yields the matching entries oldest first, as the lines of a JSONL or CSV file, including their line ends. As in a
+ * `BufferedIterator`, `take` returns the next line if it is ready, so that many lines share one message to a client.
+ *
+ * @param prepare is awaited before the first line.
+ */
+export function exported(
   dir: string,
   filter: AuditFilter,
   format: 'jsonl' | 'csv',
   signal?: AbortSignal,
-): AsyncGenerator<string> {
-  if (format === 'csv') yield CSV_HEADER
-  for await (const matches of oldestFirst(dir, filter, signal)) {
-    for (const { entry, line } of matches) yield format === 'csv' ? csvOf(entry) : `${line}\n`
+  prepare?: () => Promise<void>,
+): AsyncGenerator<string> & { take(): string | undefined } {
+  let ready: Iterator<string, undefined> | undefined
+  async function* all(): AsyncGenerator<string> {
+    await prepare?.()
+    if (format === 'csv') yield CSV_HEADER
+    for await (const matches of oldestFirst(dir, filter, signal)) {
+      for (let at = 0; at < matches.length; at += MAX_AT_ONCE) {
+        const part = matches.slice(at, at + MAX_AT_ONCE)
+        const lines = part.map(({ entry, line }) => (format === 'csv' ? csvOf(entry) : `${line}\n`)).values()
+        ready = lines
+        for (const line of lines) yield line
+      }
+    }
   }
+  return Object.assign(all(), { take: () => ready?.next().value })
 }

@@ -13,7 +13,7 @@ import { commands } from '../../support/cli/command.ts'
 import { api, apiOf } from '../../support/http-api.ts'
 import { atEnd } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
-import { all, audited, entriesOf, inWords } from './log.ts'
+import { all, audited, entriesOf, filesOf, inWords } from './log.ts'
 
 test('over HTTP, entries can be written, found, exported and verified', async (t) => {
   const { call } = await api(t, {}, { plugins: { 'audit-log': { plainKeys: true } } })
@@ -93,6 +93,26 @@ test('an export as CSV has no formula for a spreadsheet that splits at semicolon
   await db.audit.log({ operation: 'login;=1+1;@SUM(1)' })
   const csv = (await all(db.audit.export({ format: 'csv' }))).join('')
   assert.match(csv, /,"login;'=1\+1;'@SUM\(1\)",/)
+})
+
+test('a long export has each line once and in order, also by socket and for reads that overlap', async (t) => {
+  const { db, dir, log } = await audited(t)
+  const client = await connect(join(dir, 'data'))
+  atEnd(t, () => client.close())
+  await Promise.all(Array.from({ length: 1000 }, (_, at) => db.put(`k${at}`, at)))
+  const lines = await all(db.audit.export())
+  const written = [...(await filesOf(log))].flatMap(([, text]) => text.split(/(?<=\n)/))
+  assert.ok(written.length >= 1000)
+  assert.deepEqual(lines, written)
+  for (const store of [db, client]) {
+    assert.deepEqual(await all(store.audit.export()), written)
+    const iterator = store.audit.export()[Symbol.asyncIterator]()
+    const results = await Promise.all([...written, 'the end'].map(() => iterator.next()))
+    assert.deepEqual(
+      results.map(({ value }) => value as unknown),
+      [...written, undefined],
+    )
+  }
 })
 
 test('a custom plugin command is logged as its operation', async (t) => {
