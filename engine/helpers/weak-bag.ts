@@ -4,7 +4,7 @@
  * A weak reference is costly: V8 keeps its target, with all that the target refers to, until a full garbage collection.
  * Most streams are short. So an item is held strongly at first, and weakly only from the next pass of the event loop.
  */
-import type { Clock } from '../ports.ts'
+import type { Clock } from '../../core/base/time.ts'
 import { Bag } from './bag.ts'
 
 interface Listed<T extends object, Data> {

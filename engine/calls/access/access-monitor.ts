@@ -62,7 +62,7 @@ export class AccessMonitor {
   start(stream: MonitoredStream, admitted?: Admitted): Monitoring {
     const canRefuse = this.#admission.authorizes || this.#admission.gate !== undefined
     if (!canRefuse || this.#isClosed) return NOT_MONITORED
-    const monitored: Monitored = { requests: [], hasFailed: false, unlist: NOT_MONITORED.stop }
+    const monitored: Monitored = { requests: [], hasFailed: false, unlist: () => undefined }
     monitored.unlist = this.#all.add(stream, monitored)
     this.#schedule()
     const monitoring = this.#monitoringOf(monitored)
