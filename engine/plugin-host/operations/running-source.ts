@@ -52,6 +52,14 @@ export class RunningSource {
     return record
   }
 
+  /**
+   * For a record from `take`: may let the event loop run, because the reader's own work between two records counts too.
+   * A source with `whenMore` is left alone, because it paces itself.
+   */
+  pauseAfterTake(): Promise<void> | undefined {
+    return this.iterator.whenMore === undefined ? this.#opened.pause?.() : undefined
+  }
+
   async next(): Promise<IteratorResult<unknown>> {
     try {
       return await this.iterator.next()

@@ -1,4 +1,4 @@
-// A weak reference would keep a stream in memory until a full garbage collection, so a short stream gets none.
+// What a stream costs its process: memory that outlasts it, and time in which the event loop cannot run.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -33,4 +33,22 @@ test('a node that closes ends its streams, however young they are', async (t) =>
   await young.next()
   await db.close()
   for (const stream of [old, young]) assert.equal((await rejection(stream.next())).code, 'STOPPED')
+})
+
+test('a slow reader of records that are ready lets the event loop run between them', async (t) => {
+  const clock = stopSystemClock(t)
+  const db = await memoryNode(t, { plugins: { query: true, 'audit-log': true } })
+  await Promise.all(Array.from({ length: 40 }, (_, at) => db.put(`k${at}`, at)))
+  for (const stream of [db.query({}), db.audit.export()]) {
+    let pass = 0
+    const passes: number[] = []
+    for await (const _ of stream) {
+      passes.push(pass)
+      setImmediate(() => pass++)
+      // The reader works for longer than a slice of time.
+      clock.nowMs += 20
+    }
+    assert.ok(passes.length >= 40)
+    assert.equal(new Set(passes).size, passes.length)
+  }
 })
