@@ -321,23 +321,15 @@ export const indexesOf = (
 ): (IndexDefinition & { readonly name: string; readonly isReady: boolean })[] =>
   [...machine.indexes]
     .filter(([id]) => id.startsWith(`${owner}/`))
-    .map(
-      ([
-        id,
-        {
-          definition: { prefix, paths, unique, multi },
-          building,
-        },
-      ]) => ({
-        name: nameIn(id),
-        prefix,
-        // Copy the paths. If a plugin changed the index's own paths, the index would no longer match its entries.
-        paths: paths.map((path) => path.slice()),
-        unique,
-        multi,
-        isReady: building === undefined,
-      }),
-    )
+    .map(([id, { definition, building }]) => ({
+      name: nameIn(id),
+      prefix: definition.prefix,
+      // Copy the paths. If a plugin changed the index's own paths, the index would no longer match its entries.
+      paths: definition.paths.map((path) => path.slice()),
+      unique: definition.unique,
+      multi: definition.multi,
+      isReady: building === undefined,
+    }))
 
 const inOrder = (a: string, b: string): readonly [string, string] => (compareKeys(a, b) < 0 ? [a, b] : [b, a])
 
