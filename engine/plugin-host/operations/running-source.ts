@@ -54,7 +54,7 @@ export class RunningSource {
 
   /**
    * For a record from `take`: may let the event loop run, because the reader's own work between two records counts too.
-   * A source with `whenMore` is left alone, because it paces itself.
+   * It never pauses a source with `whenMore`, such as a watch.
    */
   pauseAfterTake(): Promise<void> | undefined {
     return this.iterator.whenMore === undefined ? this.#opened.pause?.() : undefined
