@@ -1,4 +1,4 @@
-// Generates the option types, the editor's schema, and the references of options, errors, methods and helpers.
+// Generates the option types, the editor's schema, and the references of options, errors and methods.
 // It also derives docs/llms.txt from the index.
 // `npm run schema`; with --check it writes nothing, and fails when a file is outdated.
 
@@ -22,7 +22,6 @@ import { configSchema } from '../runtime/config/schema.ts'
 import type { AnyDefinition } from '../engine/plugin-host/definition.ts'
 import { builtins } from '../plugins/index.ts'
 import { errorsPage } from './errors-page.ts'
-import { helpersTable } from './helpers-table.ts'
 import { llmsText, sectionsOf } from './index-pages.ts'
 import { cell, withBlock } from './marked-block.ts'
 import { methodsPage } from './methods/page.ts'
@@ -49,7 +48,6 @@ export async function generate(): Promise<ReadonlyMap<string, string>> {
     ['docs/http.md', withBlock(readFileSync(`${root}docs/http.md`, 'utf8'), 'routes', await routesTables())],
     ['docs/errors.md', errorsPage(readFileSync(`${root}core/errors.ts`, 'utf8'))],
     ['docs/methods.md', await methodsPage(read)],
-    ['docs/plugin-extras.md', withBlock(read('docs/plugin-extras.md'), 'helpers', helpersTable(read))],
   ])
 }
 
