@@ -1,6 +1,11 @@
 /**
- * Checks the examples in README.md and the pages for users: every named TypeScript block compiles and runs in
- * its own project, and a text block after it has its output. If the page starts a node, that runs beside its blocks.
+ * Checks the examples in README.md and the pages for users: every TypeScript block compiles and runs in its
+ * page's project, and a text block after it has its output. If the page starts a node, that runs beside its blocks.
+ *
+ * A block with a file name, as in "```ts first.ts", is a whole program. A block without a name, "```ts", is a
+ * fragment, which continues the nearest program above it. The fragments of a program run in the page's order, just
+ * before its last line `await db.close()`, or else at its end. A fragment sees the variables of the program and of
+ * earlier fragments, and may declare the same names again. It may have imports of one line each, but no exports.
  */
 import assert from 'node:assert/strict'
 import { readFileSync, rmSync, symlinkSync } from 'node:fs'
@@ -12,12 +17,23 @@ import { fileNode } from '../../support/node.ts'
 
 const isTest = (file: string) => file.endsWith('.test.ts')
 
-interface Block {
-  readonly file: string
+/** A program, or one of its fragments. */
+interface Part {
   readonly text: string
   /** The output, if the page has one. */
   readonly prints: string | undefined
 }
+
+/** A program together with its fragments. */
+interface Block {
+  readonly file: string
+  readonly text: string
+  /** The output that the page shows for the program, and then for each fragment. */
+  readonly prints: (string | undefined)[]
+}
+
+/** Printed before each fragment and after the last one, so that their outputs can be told apart. */
+const DIVIDER = '--- fragment ---'
 
 const markdownOf = (page: string): string =>
   readFileSync(new URL(`../../../${page}`, import.meta.url), 'utf8')
@@ -32,14 +48,52 @@ function pluginsOfNode(page: string): Record<string, true> | undefined {
   return Object.fromEntries(command[1]?.split(',').map((name) => [name, true]) ?? [])
 }
 
+function withFragments(program: string, fragments: Part[]): string {
+  if (fragments.length === 0) return program
+  const importLine = /^import .*\n/gm
+  const imports = new Set(fragments.flatMap(({ text }) => text.match(importLine) ?? []))
+  const divider = `console.log('${DIVIDER}');\n`
+  // Each fragment opens a scope inside that of the previous fragment.
+  const scopes = fragments.map(({ text }) => `{\n${divider}${text.replace(importLine, '')}`)
+  const close = [...program.matchAll(/^await db\.close\(\)/gm)].at(-1)?.index ?? program.length
+  return [
+    ...[...imports].filter((line) => !program.includes(line)),
+    program.slice(0, close),
+    ...scopes,
+    '}\n'.repeat(scopes.length),
+    divider,
+    program.slice(close),
+  ].join('')
+}
+
+/** Splits what a block has printed into the output of its program, and that of each fragment. */
+function outputsOf(printed: string): string[] {
+  const [before = '', ...ofFragments] = printed.split(`${DIVIDER}\n`)
+  const after = ofFragments.pop() ?? ''
+  return [before + after, ...ofFragments]
+}
+
 function blocksOf(page: string): Block[] {
   const found = [...markdownOf(page).matchAll(/^```(\w*) ?(.*)\n([^]*?)^```$/gm)]
-  return found.flatMap(([, language, file = '', text = ''], at) => {
-    if (language !== 'ts') return []
-    assert.match(file, /^[\w.-]+\.m?ts$/, `${page}: every block of TypeScript is named, so that it is run`)
+  const programs: (Part & { file: string; fragments: Part[] })[] = []
+  for (const [at, [, language, file = '', text = '']] of found.entries()) {
+    if (language !== 'ts') continue
     const [, next, , nextText] = found[at + 1] ?? []
-    return [{ file, text, prints: next === 'text' ? nextText : undefined }]
-  })
+    const part = { text, prints: next === 'text' ? nextText : undefined }
+    if (file === '') {
+      const program = programs.at(-1)
+      assert.ok(program !== undefined, `${page}: a fragment needs a block with a file name above it`)
+      program.fragments.push(part)
+    } else {
+      assert.match(file, /^[\w.-]+\.m?ts$/, `${page}: a block of TypeScript has a file name, or no name`)
+      programs.push({ ...part, file, fragments: [] })
+    }
+  }
+  return programs.map(({ file, text, prints, fragments }) => ({
+    file,
+    text: withFragments(text, fragments),
+    prints: [prints, ...fragments.map((fragment) => fragment.prints)],
+  }))
 }
 
 /** The `@example` of each docstring, as a module. One that opens no store gets a `db`. */
@@ -142,8 +196,10 @@ describe('the pages for users', () => {
         folder,
       )
       assert.equal(printed.length, modules.length)
-      for (const [n, { file, prints = printed[n] }] of modules.entries()) {
-        assert.equal(printed[n], prints, file)
+      for (const [n, { file, prints }] of modules.entries()) {
+        const outputs = outputsOf(printed[n]!)
+        const expected = prints.map((shown, part) => shown ?? outputs[part])
+        assert.deepEqual(outputs, expected, file)
       }
       // A test checks its whole process, so it needs one of its own.
       for (const { file } of own.filter((block) => isTest(block.file)))
