@@ -1,6 +1,9 @@
 /**
  * Removes from the store what the audit logs of former members have left there, since each deploy may bring new names. The
  * leader does that after each change of the members.
+ *
+ * It records what it removes in the audit entry `audit.forgotten`. That includes the anchor of the member's log, so a
+ * copy of that log can still be checked with `concord audit verify --head`.
  */
 import type { Context, TelemetryEvents } from '../../engine/plugin.ts'
 import { ANCHORS } from './chain/anchors.ts'

@@ -8,6 +8,8 @@
  * Therefore the adapters record their writes here, and a read first waits for the earlier writes to its key. All adapters
  * that were given the same `db` share this record. A whole batch is recorded as a write to its adapter's prefix, so that
  * `clear` can wait for it.
+ *
+ * A listing does not wait for writes. There is no limit on how many reads can wait.
  */
 import type { Store } from '../../engine/api/store.ts'
 import { limitsOf } from '../../engine/private-interfaces/call-limits.ts'

@@ -6,7 +6,8 @@
  * So writes.ts hands the failed removal to `Removals`, of which each node or client has one. The removal goes into a
  * backlog (`RemovalBacklog`), which repeats it in the background. Until it has been applied, the reads of this process
  * that it may concern count as misses. There is one backlog for each cache and access token, because a removal must
- * be repeated with the permissions of its caller.
+ * be repeated with the permissions of its caller. If a backlog holds a tag, all reads of that cache miss, because this
+ * process does not know which items have the tag.
  *
  * Memory is bounded in two steps. Beyond `MAX_BACKLOGS`, only the cache and the token are remembered, and that cache is
  * cleared when a backlog is free. Beyond `MAX_OVERFLOW`, not even that is kept. From then on, this process trusts a

@@ -1,4 +1,7 @@
-/** Warns of a caller that waits for a lock for long. Holders renew while they wait for other locks, so no TTL ends a deadlock. */
+/**
+ * Logs a warning when a caller has waited for a lock for three times its TTL. The warning names the lock and its holder.
+ * It helps to find a deadlock, which no TTL ends, because holders keep renewing while they wait for other locks.
+ */
 import { LogThrottle, untraced, type MethodContext } from '../../../engine/plugin.ts'
 import type { LockRequest } from './input.ts'
 

@@ -11,6 +11,9 @@
  * rooms or disconnect). These messages therefore get a longer deadline, to outlast an outage. Other messages keep the
  * store's normal deadline, because a late request or heartbeat is of no use.
  *
+ * A message fails before its deadline if it is too large, if the store refuses it, or if too many messages are waiting
+ * to be published.
+ *
  * If a message on which clients rely fails all the same, that is a loss. The outbox then publishes a loss notice, which
  * names the rooms that the message was for. The notice tells the other servers to end the sessions of the sockets in
  * those rooms, so that no client is told that it has recovered everything.

@@ -7,7 +7,8 @@
  * process, and it prints what has changed. The output takes one of three forms:
  * - On a terminal, each change prints a line, and a live table of the nodes stays below these lines.
  * - Without a terminal, there are only the lines. The same keys are read from stdin, so a script can send them.
- * - If the user has chosen an output format other than `table`, each change is printed as JSON.
+ * - If the user has chosen an output format other than `table`, each change is printed as JSON. The field `event` of
+ *   each record is `node`, `leader` or `ready`. The record `ready` comes once, and lists the `nodes`.
  */
 import { fileURLToPath } from 'node:url'
 import { relative, resolve } from 'node:path'
