@@ -77,7 +77,8 @@ const SYSTEM: OpenPorts = { ...systemPorts, openStorage, openTransport, openEndp
 /**
  * Opens a node right here, even if the config has `shared` or `thread`. The caller deals with those options.
  *
- * @param system replaces some of the real clock, storage, transport and so on.
+ * @param system replaces some of the real clock, storage, transport and so on. That does not control all randomness,
+ *   because some plugins take secrets, ids and random delays directly from Node.js.
  * @param act the options that apply only to this start.
  */
 export async function openResolved(
