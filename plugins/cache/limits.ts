@@ -7,7 +7,17 @@ export const MAX_INDEXED_TAGS = 256
 /** Maximum number of tags of an item or a read, because a read has to check them all. With more, an item is not cached, and a read misses. */
 export const MAX_CACHED_TAGS = 2048
 
-/** Why a value was not cached: the label `reason` of the metric. */
+/**
+ * Why a value was not cached: the label `reason` of the metric.
+ *
+ * - `too_large`: it exceeds `limits.valueBytes`, or half of the memory that caches may use.
+ * - `too_many_tags`: it has more than `MAX_CACHED_TAGS`.
+ * - `no_room`: eviction did not free enough memory, or the disk is full.
+ * - `outdated`: it may be stale, usually because the item was invalidated while the value was being loaded.
+ * - `burst`: too many calls of `set` were in progress.
+ * - `unavailable`: the store was unreachable, or a member lacks the plugin.
+ * - `forbidden`: the caller's token has no permission to write.
+ */
 export const UNCACHED_REASONS = [
   'too_large',
   'too_many_tags',
