@@ -20,7 +20,6 @@ const LEFT_OUT = new Map([
   ['concord member promote n4', 'there is no fourth node'],
   ['concord member remove n3', 'the tests after this one need it'],
   ['concord plugin retire NAME', 'removes the state of a plugin'],
-  ['concord bench put', 'takes ten seconds'],
   ['concord tls issue n1', 'asks before it replaces the certificate'],
 ])
 
