@@ -3,6 +3,7 @@
  * knows nothing about the stream's reader.
  */
 import type { Revision } from '../../../core/api/types.ts'
+import type { TimeSlice } from '../../../core/base/time.ts'
 import type { BufferedIterator } from '../../helpers/buffered-iterator.ts'
 
 /**
@@ -12,8 +13,8 @@ export interface Opened {
   readonly source: (calledAt?: Revision) => Promise<AsyncIterable<unknown>>
   /** Called before each record is returned; throws when the reader has lost its permission. */
   readonly reauthorize?: (() => void) | undefined
-  /** Awaited between two records, so that a source which always has one does not block the event loop. */
-  readonly pause?: (() => Promise<void> | undefined) | undefined
+  /** Checked between two records, so that a source which always has one does not block the event loop. */
+  readonly timeSlice?: TimeSlice | undefined
   /** Returns whether plugins' functions on the `read` hook (taps) have run for this reader, and resets that flag. */
   readonly takeHasRunTaps?: (() => boolean) | undefined
   /**
@@ -53,11 +54,18 @@ export class RunningSource {
   }
 
   /**
-   * For a record from `take`: may let the event loop run, because the reader's own work between two records counts too.
-   * It never pauses a source with `whenMore`, such as a watch.
+   * Lets the event loop run if the time slice is over, which the reader's own work between two records can cause too.
+   * A stream must keep up with the writes, so in a busy application it shares the time of long jobs
+   * (core/base/pause-job.ts). It would otherwise get one record in each pass.
    */
-  pauseAfterTake(): Promise<void> | undefined {
-    return this.iterator.whenMore === undefined ? this.#opened.pause?.() : undefined
+  pause(): Promise<void> | undefined {
+    const { timeSlice } = this.#opened
+    return timeSlice?.isOver === true ? timeSlice.nextOfJob() : undefined
+  }
+
+  /** Begins a new time slice, because the event loop has run while the reader waited for the source. */
+  noteWait(): void {
+    this.#opened.timeSlice?.restart()
   }
 
   async next(): Promise<IteratorResult<unknown>> {
@@ -71,7 +79,7 @@ export class RunningSource {
   /** For a record from `next`: throws if the reader has lost its permission, and may let the event loop run. */
   authorizeAndPause(): Promise<void> | undefined {
     this.#opened.reauthorize?.()
-    return this.#opened.pause?.()
+    return this.pause()
   }
 
   /** The id of the last record's content. Undefined if that content may differ between callers. */
