@@ -11,7 +11,7 @@ import { compareKeys, deepEqualValues, invalidArgument } from '../../engine/plug
 
 /**
  * Names a field inside a value. Write the property names with dots, as in `'address.city'`, or as an array, as in
- * `['address', 'city']`. The empty array stands for the whole value.
+ * `['address', 'city']`. The empty array stands for the whole value. A path cannot reach into a `Map` or a `Set`.
  */
 export type Path = string | readonly string[]
 

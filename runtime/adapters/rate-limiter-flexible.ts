@@ -100,7 +100,8 @@ type BaseClass = new (options: RateLimiterOptions) => {
 /**
  * Creates a limiter for rate-limiter-flexible, as in
  * `rateLimiter(flexible, db, { points: 5, duration: 60 })`. It has all the methods of the library's own
- * limiters, and needs the plugin `coordination`. Points must be whole numbers.
+ * limiters, and needs the plugin `coordination`. Points must be whole numbers. A duration of 0, which
+ * means "for ever" in the library, lasts 100 years.
  *
  * When a key is over its limit, `consume` rejects with a `RateLimiterRes`. When the store fails and there is
  * no `insuranceLimiter`, it rejects with an `Error`.

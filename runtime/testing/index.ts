@@ -14,6 +14,9 @@ import { foundCluster, type TestCluster, type TestClusterOptions } from './clust
  * resolves when the cluster has a leader and every node has caught up. Nothing in the cluster waits for real
  * time, and the same seed gives the same run.
  *
+ * Backups and the audit log use real files. Simulated time runs on while a call such as `db.audit.stats()` reads
+ * them, so give that call a very long `timeoutMs`.
+ *
  * @throws `CONFIG_INVALID`, `PLUGIN_…` - as `open`.
  * @throws `INVALID_OPTION` - an option is unknown or invalid.
  */

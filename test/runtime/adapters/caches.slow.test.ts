@@ -1,6 +1,6 @@
 /** The adapters for keyv and unstorage, through these libraries. */
 import assert from 'node:assert/strict'
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, describe, test } from 'node:test'
 import { Keyv, type KeyvStorageAdapter } from 'keyv'
@@ -258,6 +258,24 @@ describe('the default export for unstorage', () => {
     const storage = mount(t, { open: { storage: 'memory', plugins: { auth: { embedded: 'trusted' } } } })
     await storage.setItem('m:a', 1)
     assert.equal(await storage.getItem('m:a'), 1)
+  })
+
+  test("caches with the entry of the manual's nuxt.config.js", async (t) => {
+    const page = readFileSync(new URL('../../../docs/guides/frameworks.md', import.meta.url), 'utf8')
+    const [, block] = /^```js nuxt\.config\.js\n([^]*?)^```$/m.exec(page)!
+    const source = `const defineNuxtConfig = (config) => config\n${block}`
+    const { default: config } = (await import(`data:text/javascript,${encodeURIComponent(source)}`)) as {
+      default: { nitro: { storage: { cache: MountOptions } } }
+    }
+    // With the page's `open: true`, the driver would read the config file of this repository.
+    const storage = mount(t, {
+      ...config.nitro.storage.cache,
+      open: { storage: 'memory', plugins: { cache: true } },
+    })
+    await storage.setItem('m:page', 'html')
+    assert.equal(await storage.getItem('m:page'), 'html')
+    await storage.clear('m')
+    assert.equal(await storage.getItem('m:page'), null)
   })
 
   test('refuses bad options when it is created', () => {
