@@ -26,11 +26,15 @@ const IN_CHART = [
   'lock: acquire and release, uncontended',
 ]
 /** The targets whose results performance.md shows, because none of its other tables has them. */
-const SHOWN_TARGETS = new Set(['P3', 'P13', 'P14', 'P15', 'P16', 'P17', 'P27', 'P28', 'C4', 'C5', 'C6', 'F4'])
+const SHOWN_TARGETS = new Set(
+  'P3 P13 P14 P15 P16 P17 P27 P28 P32 P33 P34 P35 P36 P37 P38 P39 P40 P41 P42 C4 C5 C6 F4'.split(' '),
+)
 /** The suites of the chart, and of the figures that other pages repeat. */
 const REQUIRED = ['peers', 'busy', 'client', 'scenarios', 'growth', 'mirrors', 'recovery']
 /** The suites that performance.md shows. Those that a run may lack come last. */
-export const PUBLISHED = [...new Set([...REQUIRED, 'http', 'start', ...Object.keys(SUITE_TABLES)])]
+export const PUBLISHED = [
+  ...new Set([...REQUIRED, 'http', 'start', 'features', ...Object.keys(SUITE_TABLES)]),
+]
 const RUN_LABEL = 'The run: '
 
 /** @param only the one suite to publish. @returns the files that it has changed. */

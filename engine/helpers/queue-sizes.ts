@@ -2,6 +2,9 @@
  * Sizes the queues and buffers of a process, so that a small container can hold them all. They share one budget, which
  * is half of the process's memory, and at most 1 GiB. So they have their full sizes from 2 GiB of memory on, and an
  * eighth of those in 256 MiB.
+ *
+ * Two queues are left out, and have a fixed size. A smaller queue of the audit log would lose entries sooner. The
+ * transport's queue for a peer is filled from the queues of writes, which already limit it.
  */
 import { totalmem } from 'node:os'
 
