@@ -19,7 +19,6 @@ export interface Declaration {
   readonly source: Source
   readonly node: TSInterfaceDeclaration | TSTypeAliasDeclaration
   readonly docstring: string
-  readonly isExported: boolean
 }
 
 /** A method with its overloads, or a field. Call signatures have the name ''. */
@@ -112,10 +111,9 @@ export class Source {
 
   #declarationsIn(statements: Program['body']): Declaration[] {
     return statements.flatMap((statement): Declaration[] => {
-      const isExported = statement.type === 'ExportNamedDeclaration'
-      const node = isExported ? statement.declaration : statement
+      const node = statement.type === 'ExportNamedDeclaration' ? statement.declaration : statement
       if (node?.type !== 'TSInterfaceDeclaration' && node?.type !== 'TSTypeAliasDeclaration') return []
-      return [{ name: node.id.name, source: this, node, docstring: this.docstring(statement), isExported }]
+      return [{ name: node.id.name, source: this, node, docstring: this.docstring(statement) }]
     })
   }
 }

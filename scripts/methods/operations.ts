@@ -2,45 +2,25 @@
 
 import type { Operation } from '../../engine/plugin.ts'
 import type { Source } from './declarations.ts'
+import type { Field } from './fields.ts'
 
 /** The operations of one plugin, by their names. */
 export type Operations = Readonly<Record<string, Pick<Operation, 'input' | 'summary'>>>
 
-type Field = NonNullable<Operation['input']>[string]
-
-const TYPES: Readonly<Record<string, string>> = {
-  integer: 'number',
-  duration: 'number',
-  value: 'unknown',
-  key: 'string',
-}
-
-function typeOf(field: { readonly type: string; readonly items?: { readonly type: string } }): string {
-  return field.items === undefined ? (TYPES[field.type] ?? field.type) : `${typeOf(field.items)}[]`
-}
-
-const standardOf = (field: Field): unknown => ('default' in field ? field.default : undefined)
-
-const isOptional = (field: Field): boolean => field.optional === true || standardOf(field) !== undefined
-
-function factsOf(field: Field): string {
-  const standard = standardOf(field)
-  const bounds = 'minimum' in field && 'maximum' in field ? `; ${field.minimum} to ${field.maximum}` : ''
-  return `${field.description}${bounds}.${standard === undefined ? '' : ` Default \`${JSON.stringify(standard)}\`.`}`
-}
-
-/** The parameter of the method as code, and its fields as a list. */
-export function inputOf({ input = {} }: Operations[string]): { parameter: string; fields: string } {
-  const fields = Object.entries(input).map(([name, field]) => ({
-    field,
-    code: `${name}${isOptional(field) ? '?' : ''}: ${typeOf(field)}`,
-    item: `- \`${name}\`: ${factsOf(field)}`,
-  }))
-  const mark = fields.every(({ field }) => isOptional(field)) ? '?' : ''
-  return {
-    parameter: `input${mark}: { ${fields.map(({ code }) => code).join('; ')} } & OperationOptions`,
-    fields: fields.map(({ item }) => item).join('\n'),
-  }
+export function inputOf(source: Source, { input = {} }: Operations[string]): Field[] {
+  return Object.entries(input).map(([name, field]) => {
+    const standard = 'default' in field ? field.default : undefined
+    const description = (field.description ?? name).replace(/^./, (first) => first.toUpperCase())
+    const bounds = 'minimum' in field && 'maximum' in field ? `, ${field.minimum} to ${field.maximum}` : ''
+    const docstring = `${description}${bounds}.${standard === undefined ? '' : ` Default \`${JSON.stringify(standard)}\`.`}`
+    return {
+      name,
+      isOptional: field.optional === true || standard !== undefined,
+      type: '',
+      source,
+      docstring,
+    }
+  })
 }
 
 /** The return type of `run` of the operation in this constant, or in the function of the same file that creates it. */

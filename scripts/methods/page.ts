@@ -1,233 +1,139 @@
 // The text of docs/methods.md, from the declarations and docstrings of the public methods. `npm run schema` writes it.
 
-import type { TSType } from 'oxc-parser'
-import {
-  type Declaration,
-  type Member,
-  type Read,
-  type Source,
-  markdown,
-  ownMembers,
-  sourcesOf,
-} from './declarations.ts'
+import { type Read, type Sources, ownMembers, sourcesOf } from './declarations.ts'
+import { beginningOf, excerptOf, sentencesOf, statesAFact } from './excerpts.ts'
+import { type Field, declaredParts, isField, spelledOut } from './fields.ts'
 import { type Method, isMethod, methodOf } from './methods.ts'
-import { type Section, pluginEntries, sectionsOf } from './sections.ts'
+import { type Section, exportedType, pluginEntries, sectionsOf } from './sections.ts'
+import { TYPES_AFTER, isInput, isObvious } from './types.ts'
 
 const INTRODUCTION = `# The store's methods
 
 <!-- Generated from docstrings by \`npm run schema\`. -->
 
-This page lists every method of the store. \`db\` stands for the store that \`open()\`, \`connect()\` or \`db.with()\` returns.
-[The store's API](api.md) explains the main methods with examples.
-Most methods take a [Key](#key), and [ReadOptions](#readoptions), [WriteOptions](#writeoptions) or [CallOptions](#calloptions).
+This page lists the methods of the store, with their options, defaults, bounds and errors. It is an excerpt of the docstrings. Your editor shows them in full, with examples and with the meaning of each field of a result.
 
-Durations such as \`ttl\`, \`window\` and \`blockFor\` are in seconds. A duration in another unit has that unit in its name, such as \`timeoutMs\`.
+\`db\` stands for the store that \`open()\`, \`connect()\` or \`db.with()\` returns. The methods that begin with \`db.plugin(name)\` work only in the process and on the thread that runs [the node](#the-node).
 
-Many methods need a plugin. Turn it on in the config of the node, for example with \`plugins: { coordination: true }\`.
-The methods that begin with \`db.plugin(name)\` work only in the process and on the thread that runs [the node](#the-node).
+In a signature, \`options?: { ttl? } & WriteOptions\` means that you may pass one object with \`ttl\` and the [WriteOptions](#writeoptions). Durations such as \`ttl\` and \`window\` are in seconds. A duration in another unit has that unit in its name, such as \`timeoutMs\`.
+
+Besides the errors that a method names, it can fail with [general errors](errors.md) such as \`INVALID_OPTION\`, \`TIMEOUT\` or \`NO_LEADER\`. A method that returns a promise reports every error by rejecting.
 `
 
-/** So many signatures have these that the methods do not link to them. */
-const COMMON_TYPES = ['Key', 'Value', 'Revision', 'CallOptions', 'ReadOptions', 'WriteOptions']
-
-/** The types that other pages describe: those of the config, and of the contract of plugins. */
-const ELSEWHERE = /^(?:Config|ConfigWith|Flag|Plugin|PluginName|ClientPlugin|ServiceOf|Log)$/
-
-/** Where the docstring of engine/api/store.ts begins to address users. */
-const COMMON_ERRORS = 'Methods that return promises'
-
-/** A piece of code, and the file in which the names of its types are valid. */
-interface Code {
-  readonly source: Source
-  readonly text: string
-}
+/** The docstring of an option that the signature already explains. */
+const TELLS_NOTHING = /^(?:|The name of the \w+\.|The \w+'s name\.)$/
 
 export async function methodsPage(read: Read): Promise<string> {
   const sources = sourcesOf(read)
   const sections = await sectionsOf(sources)
-  const types = new Types(sections, sources('engine/plugin.ts'), pluginEntries(sources))
-  const handles = types.all.filter((type) => handleMethods(type).length > 0)
-  const contents = [...sections, { title: 'Handles', methods: handles.flatMap(handleMethods) }].map(
-    ({ title, methods }) => {
-      const links = methods.map(({ path }) => link(`\`${path.replace(/^db\./, '')}\``, path))
-      return `| ${link(title, title)} | ${links.join(', ')} |`
-    },
-  )
-  const parts = [
+  const writer = new Writer(sources)
+  const blocks = [
     INTRODUCTION,
-    `| section | methods |\n|---|---|\n${contents.join('\n')}`,
-    '## Errors of every call',
-    commonErrors(read('engine/api/store.ts')),
-    '[Errors](errors.md) describes every code.',
-    ...sections.flatMap(({ title, introduction, methods, needs }) => [
+    `| section | methods |\n|---|---|\n${sections.map(contentsRow).join('\n')}`,
+    '## Common options',
+    ...writer.typesAfter('Common options'),
+    ...sections.flatMap(({ title, introduction, methods }) => [
       `## ${title}`,
       introduction,
-      ...methods.flatMap((method) => methodSection(types, method, needs)),
+      ...methods.flatMap((method) => writer.method(method)),
     ]),
-    '## Handles',
-    'Some methods return a handle, which is an object with methods of its own, such as a lock. If a handle extends `AsyncDisposable`, you can declare it with `await using`, which closes it at the end of the block.',
-    ...handles.flatMap((type) => [
-      ...typeSection(types, type),
-      ...handleMethods(type).flatMap((method) => methodSection(types, method)),
-    ]),
-    '## Types',
-    'A field with `?` may be absent or `undefined`.',
-    ...types.all.filter((type) => !handles.includes(type)).flatMap((type) => typeSection(types, type)),
   ]
-  return `${parts
-    .map((part) => part.trim())
-    .filter((part) => part !== '')
+  return `${blocks
+    .map((block) => block.trim())
+    .filter((block) => block !== '')
     .join('\n\n')}\n`
 }
 
-/** The types that the methods name, directly or through other types. */
-class Types {
-  /** In the order of their names. */
-  readonly all: readonly Declaration[]
-  readonly #sections: readonly Section[]
-  /** Has `OperationOptions`, which the signatures of operations name although their files do not import it. */
-  readonly #contract: Source
-  readonly #plugins: readonly Source[]
-
-  constructor(sections: readonly Section[], contract: Source, plugins: readonly Source[]) {
-    this.#sections = sections
-    this.#contract = contract
-    this.#plugins = plugins
-    const signatures = sections.flatMap(({ methods }) => methods.map(signaturesOf))
-    const used = new Set(signatures.flatMap((code) => this.#named(code)))
-    // The loop also visits the types that it adds.
-    for (const { source, node } of used)
-      for (const type of this.#named({ source, text: source.code(node) })) used.add(type)
-    this.all = [...used].toSorted((a, b) => (a.name < b.name ? -1 : 1))
-  }
-
-  /** Links to the types in this code, in parentheses; '' if there are none. */
-  linksOf(code: Code, omitted: readonly string[] = COMMON_TYPES): string {
-    const sections = this.#sections.filter(({ type }) => wordsOf(code).includes(type ?? ''))
-    const links = [
-      ...this.#named(code)
-        .filter(({ name }) => !omitted.includes(name))
-        .map(({ name }) => link(name, name)),
-      ...sections.map(({ type, title }) => link(type!, title)),
-    ]
-    return links.length === 0 ? '' : ` (${links.join(', ')})`
-  }
-
-  /** With the fields that plugins add, such as `compress` of `CallOptions`. */
-  fieldsOf(type: Declaration): Member[] {
-    const additions = this.#plugins.flatMap((source) => source.additionsTo(type.name))
-    return [type, ...additions].flatMap(ownMembers).filter((member) => !isMethod(member))
-  }
-
-  #named(code: Code): Declaration[] {
-    return wordsOf(code)
-      .filter((name) => !ELSEWHERE.test(name) && !this.#sections.some(({ type }) => type === name))
-      .flatMap((name) => (name === 'OperationOptions' ? this.#contract : code.source).find(name) ?? [])
-      .filter((type) => !isPrivate(type))
-  }
+/** Names a group such as `db.locks` once, with a link to its first method. */
+function contentsRow({ title, methods }: Section): string {
+  const groups = Map.groupBy(methods, ({ path }) => path.replace(/^db\./, '').split('.', 1)[0]!)
+  const links = [...groups].map(([name, [first]]) => link(`\`${name}\``, first!.path))
+  return `| ${link(title, title)} | ${links.join(', ')} |`
 }
 
-const wordsOf = ({ text }: Code): string[] => [...new Set(text.match(/\b[A-Z]\w+/g))]
+/** Writes the sections of methods and types in the order of the page, and links to a text instead of repeating it. */
+class Writer {
+  readonly #sources: Sources
+  /** The heading under which each text first appeared. */
+  readonly #homes = new Map<string, string>()
 
-/** The helpers from which core/ and engine/ build their public types. */
-const isPrivate = ({ source, isExported }: Declaration): boolean =>
-  !isExported && /^(?:core|engine)\//.test(source.file)
+  constructor(sources: Sources) {
+    this.#sources = sources
+  }
 
-const signaturesOf = ({ source, overloads }: Method): Code => ({
-  source,
-  text: overloads.map(({ signature }) => signature).join(' '),
-})
+  method({ path, signatures, docstring, options, notes }: Method): string[] {
+    const head = [`### ${path}`, signatures.map((signature) => `\`${signature}\``).join('\\\n')]
+    const undocumented = options.filter((option) => option.docstring === '').map(({ name }) => name)
+    const { text, errors } = excerptOf(docstring, undocumented)
 
-function handleMethods(type: Declaration): Method[] {
-  const receiver = type.name.replace(/^./, (first) => first.toLowerCase())
-  return ownMembers(type)
-    .filter(isMethod)
-    .map(({ name, source, nodes }) => methodOf(`${receiver}.${name}`, source, nodes))
-}
+    // Many methods of a plugin's service are twins of a method of the store.
+    const twin = this.#homeOf(sentencesOf(docstring)[0]!, path)
+    if (twin !== path && path.startsWith('db.plugin(') && !text.includes('\n- '))
+      return [...head, `Works like ${link(`\`${twin}\``, twin)}.`]
 
-function commonErrors(store: string): string {
-  const header = markdown(store.slice('/*'.length, store.indexOf('*/')))
-  if (!header.includes(COMMON_ERRORS))
-    throw new Error(`the docstring of engine/api/store.ts lacks "${COMMON_ERRORS}"`)
-  return header.slice(header.indexOf(COMMON_ERRORS))
-}
-
-function methodSection(types: Types, method: Method, needs = ''): string[] {
-  const code = method.overloads.map(({ signature }) => `\`${signature}\``).join('\\\n')
-  return [
-    `### ${method.path}`,
-    code + types.linksOf(signaturesOf(method)),
-    needs,
-    ...method.overloads.map(({ docstring }) => docstring),
-  ]
-}
-
-function typeSection(types: Types, type: Declaration): string[] {
-  const { name, source, node } = type
-  const heading = `### ${name}`
-  // "Options of `entries`." or "The result of a put." only repeats the name of the type.
-  const summary = type.docstring.replace(/^(?:Options|The result|One item) of (?:an? )?`?\w+`?\.$/, '')
-  const parameters = node.typeParameters?.params.map((one) => source.code(one)) ?? []
-  // Signatures already show the type of a value, `T`.
-  const docstring = [
-    summary,
-    ...parameters.filter((one) => !/^T\b/.test(one)).map((one) => `It has the type parameter \`${one}\`.`),
-  ].join('\n\n')
-  if (node.type === 'TSInterfaceDeclaration') {
-    const bases = node.extends.map((base) => {
-      const text = source.code(base)
-      return types.all.some((one) => one.name === text)
-        ? link(text, text)
-        : `\`${text}\`${types.linksOf({ source, text })}`
+    const items = options
+      .filter((option) => !TELLS_NOTHING.test(option.docstring))
+      .map((option) => itemOf(option, true))
+    const facts = notes.flatMap(sentencesOf).filter(statesAFact)
+    const throws = errors.map((error) => {
+      const home = this.#homeOf(error, path)
+      return home === path ? error : `${error.split(':', 1)[0]}, like ${link(`\`${home}\``, home)}.`
     })
-    const extension = bases.length === 0 ? '' : `Extends ${bases.join(', ')}.`
-    return [heading, docstring, extension, fieldList(types, types.fieldsOf(type))]
+    return [...head, text, ...facts, ...this.#list(items, path), throws.join('\n'), ...this.typesAfter(path)]
   }
-  const alias = node.typeAnnotation
-  const code = { source, text: source.code(alias) }
-  const fields = alias.type === 'TSTypeReference' ? alias.typeArguments?.params[0] : undefined
-  if (fields?.type === 'TSTypeLiteral')
-    return [heading, docstring, fieldList(types, source.members(fields.members))]
-  // A definition in terms of private types tells a reader less than its docstring does.
-  if (
-    wordsOf(code)
-      .flatMap((word) => source.find(word) ?? [])
-      .some(isPrivate)
-  )
-    return [heading, docstring]
-  const text = alternatives(source, alias)
-  const links = types.linksOf(code, ['Key', 'Revision', name])
-  // At the end of a list, the links would seem to belong to its last item.
-  return [
-    heading,
-    docstring,
-    text + (text.includes('\n') ? links.replace(/ \((.*)\)/, '\n\nSee $1.') : links),
-  ]
+
+  typesAfter(heading: string): string[] {
+    return (TYPES_AFTER[heading] ?? []).flatMap((name) => this.#type(name))
+  }
+
+  #type(name: string): string[] {
+    const type = exportedType(this.#sources, name)
+    const { source, node } = type
+    const head = [`### ${name}`, excerptOf(type.docstring).text]
+    if (node.type === 'TSTypeAliasDeclaration')
+      return [...head, `\`${spelledOut(source, source.code(node.typeAnnotation))}\``]
+
+    // Plugins add fields, such as `compress` of `CallOptions`.
+    const additions = pluginEntries(this.#sources).flatMap((plugin) => plugin.additionsTo(name))
+    const parts = [type, ...additions].flatMap(declaredParts)
+    const bases = parts.filter((part) => !isField(part)).map((base) => link(base.name, base.name))
+    const receiver = name.replace(/^./, (first) => first.toLowerCase())
+    const methods = ownMembers(type).filter(isMethod)
+    return [
+      ...head,
+      bases.length === 0 ? '' : `Extends ${bases.join(', ')}.`,
+      parts
+        .filter(isField)
+        .map((field) => itemOf(field, isInput(name)))
+        .join('\n'),
+      ...methods.flatMap((member) =>
+        this.method(methodOf(`${receiver}.${member.name}`, source, member.nodes)),
+      ),
+    ]
+  }
+
+  /** The items that are new, and a pointer to the others. */
+  #list(items: readonly string[], heading: string): string[] {
+    const byHome = Map.groupBy(new Set(items), (item) => this.#homeOf(item, heading))
+    const links = [...byHome.keys()]
+      .filter((home) => home !== heading)
+      .map((home) => link(`\`${home}\``, home))
+    const pointer = `See ${links.join(' and ')} for the ${byHome.has(heading) ? 'other ' : ''}options.`
+    return [byHome.get(heading)?.join('\n') ?? '', links.length === 0 ? '' : pointer]
+  }
+
+  /** Where `text` is printed, which is under `heading` if the text is new, or hardly longer than a pointer to it. */
+  #homeOf(text: string, heading: string): string {
+    return text.length < 60 && text.startsWith('- ') ? heading : this.#homes.getOrInsert(text, heading)
+  }
 }
 
-function alternatives(source: Source, type: TSType): string {
-  const code = source.code(type)
-  if (type.type !== 'TSUnionType' || !code.includes('{')) return `\`${code}\``
-  return `One of:\n\n${type.types.map((one) => `- \`${source.code(one)}\``).join('\n')}`
-}
-
-function fieldList(types: Types, fields: readonly Member[], indent = ''): string {
-  const items = fields.map(({ name, source, nodes: [node] }) => {
-    // Wrapped lines are joined. Further paragraphs and lists are indented, so that they stay inside the field's item.
-    const docstring = source
-      .docstring(node!)
-      .replaceAll(/(?<!\n)\n(?!\n|- ) */g, ' ')
-      .replaceAll(/\n(?=.)/g, `\n${indent}  `)
-    const item = (text: string): string =>
-      `${indent}- \`${text}\`${types.linksOf({ source, text })}${docstring === '' ? '' : `: ${docstring}`}`
-    const type = node!.type === 'TSPropertySignature' ? node!.typeAnnotation?.typeAnnotation : undefined
-    const hasDocumentedFields =
-      type?.type === 'TSTypeLiteral' && type.members.some((one) => source.docstring(one) !== '')
-    return hasDocumentedFields
-      ? `${item(name)}\n${fieldList(types, source.members(type.members), `${indent}  `)}`
-      : item(source.code(node!))
-  })
-  return items.join('\n')
+function itemOf({ name, type, source, docstring }: Field, isOption: boolean): string {
+  const code = isObvious(type)
+    ? name
+    : `${name}: ${spelledOut(source, type.replace(/^\((\(.*)\)(?: \| undefined)?$/, '$1'))}`
+  const text = isOption ? beginningOf(docstring, 2) : beginningOf(docstring, 1, () => false)
+  return `- \`${code}\`: ${text.replaceAll(/\n+/g, '\n  ')}`
 }
 
 /** A link to a heading of the page, by the anchor that GitHub derives from it. */

@@ -10,10 +10,6 @@ export interface Section {
   readonly title: string
   readonly introduction: string
   readonly methods: readonly Method[]
-  /** The interface that the section describes, if it is one. */
-  readonly type?: string
-  /** A sentence for each of its methods, which says what the method needs. */
-  readonly needs?: string
 }
 
 const ENTRY = 'runtime/index.ts'
@@ -56,7 +52,7 @@ const INTERFACES = [
 ]
 
 /** The built-in plugins that have methods: their pages, and the interface of `db.plugin(name)` if applications use that. */
-const PLUGINS: readonly { name: string; pages: string; service?: string }[] = [
+const PLUGINS: readonly { name: string; pages: string; service?: string; note?: string }[] = [
   {
     name: 'event-stream',
     pages: '[watches](watch.md), [mirrors](guides/feature-flags.md) and [the history](history.md)',
@@ -69,7 +65,12 @@ const PLUGINS: readonly { name: string; pages: string; service?: string }[] = [
   },
   { name: 'cache', pages: '[the cache](guides/cache.md)' },
   { name: 'query', pages: '[queries](query.md)', service: 'QueryService' },
-  { name: 'auth', pages: '[tokens and roles](auth.md)', service: 'AuthService' },
+  {
+    name: 'auth',
+    pages: '[tokens and roles](auth.md)',
+    service: 'AuthService',
+    note: "The methods of `db.plugin('auth')` need no token.",
+  },
   { name: 'backup', pages: '[backups](backup.md)' },
   { name: 'audit-log', pages: '[the audit log](audit.md)' },
   { name: 'compression', pages: '[compression](compression.md)', service: 'CompressionService' },
@@ -80,7 +81,7 @@ const PLUGINS: readonly { name: string; pages: string; service?: string }[] = [
 ]
 
 /**
- * Calls that serve a plugin's own methods, routes or pages. The reference leaves them out.
+ * Calls that serve a plugin's own methods, routes or pages, or other plugins. The reference leaves them out.
  * A test requires every other call to have a section.
  */
 export const INTERNAL_CALLS: readonly string[] = [
@@ -88,16 +89,29 @@ export const INTERNAL_CALLS: readonly string[] = [
   ...['get', 'keys', 'countUncached', 'begin', 'set', 'delete', 'deleteMany', 'invalidate', 'clear'].map(
     (name) => `db.caches.${name}`,
   ),
+  ...['enqueue', 'wait', 'renew'].map((name) => `db.locks.${name}`),
+  'db.serviceInstances.renew',
+  'db.schedules.renew',
   'db.schedules.runAndWait',
+  'db.audit.heartbeat',
   'db.console.keys',
+  ...['enabled', 'figures'].map((name) => `db.plugin('event-stream').${name}`),
+  ...['hadTokens', 'awaitsFirstToken', 'idOf', 'judgeRestore', 'prefixesOf'].map(
+    (name) => `db.plugin('auth').${name}`,
+  ),
 ]
-
-/** The note in the section of each method that a plugin adds. */
-export const pluginNote = (plugin: string): string => `Needs the plugin \`${plugin}\`.`
 
 /** The files in which plugins add to the interfaces of the core. */
 export const pluginEntries = (sources: Sources): Source[] =>
   PLUGINS.map(({ name }) => sources(`plugins/${name}/index.ts`))
+
+/** A type that the core, the contract of plugins or a built-in plugin exports. */
+export function exportedType(sources: Sources, name: string): Declaration {
+  const entries = [sources(ENTRY), sources('engine/plugin.ts'), ...pluginEntries(sources)]
+  const declaration = entries.map((entry) => entry.find(name)).find((found) => found !== undefined)
+  if (declaration === undefined) throw new Error(`found no type ${name}`)
+  return declaration
+}
 
 export async function sectionsOf(sources: Sources): Promise<Section[]> {
   const entry = sources(ENTRY)
@@ -105,21 +119,27 @@ export async function sectionsOf(sources: Sources): Promise<Section[]> {
     title: 'Opening a store',
     introduction:
       "Import both functions with `import { open, connect } from 'concord-kv'`. [Config](config.md) lists the options of `open`.",
-    methods: [functionOf(entry, 'open'), functionOf(entry, 'connect')],
+    // The declared signature of `open` is mostly the means by which TypeScript infers its result.
+    methods: [
+      {
+        ...functionOf(entry, 'open'),
+        signatures: ['open(config?, act?: { acceptLoss? }): Promise<Concord | Shared>'],
+      },
+      functionOf(entry, 'connect'),
+    ],
   }
   const core = INTERFACES.map(({ type, title, receiver, text, note = '' }) => {
     const declaration = interfaceIn(entry, type)
     const introduction = text ?? `${declaration.docstring} ${note}`
-    return { type, title, introduction, methods: membersAsMethods(receiver, declaration) }
+    return { title, introduction, methods: membersAsMethods(receiver, declaration) }
   })
-  const plugins = PLUGINS.map(async ({ name, pages, service }) => ({
+  const plugins = PLUGINS.map(async ({ name, pages, service, note = '' }) => ({
     title: `Plugin ${name}`,
-    introduction: `The manual describes ${pages}.`,
-    needs: pluginNote(name),
+    introduction: `These methods need the plugin \`${name}\`. See ${pages}. ${note}`,
     methods: [
       ...storeMethods(sources(`plugins/${name}/index.ts`), await operationsOf(name)),
       ...(service === undefined ? [] : membersAsMethods(`db.plugin('${name}')`, interfaceIn(entry, service))),
-    ],
+    ].filter(({ path }) => !INTERNAL_CALLS.includes(path)),
   }))
   return [opening, ...core, ...(await Promise.all(plugins))]
 }
@@ -150,7 +170,5 @@ function storeMethods(source: Source, operations: Operations): Method[] {
     .flatMap((name) => source.additionsTo(name))
     .flatMap((one) => addedMethods('db', one, operations))
   // `db.lock` comes before the group `db.locks`.
-  return typed
-    .filter(({ path }) => !INTERNAL_CALLS.includes(path))
-    .toSorted((a, b) => a.path.split('.').length - b.path.split('.').length)
+  return typed.toSorted((a, b) => a.path.split('.').length - b.path.split('.').length)
 }
