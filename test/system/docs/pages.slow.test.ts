@@ -2,7 +2,7 @@
  * Checks the examples in README.md and the pages for users: every TypeScript block compiles and runs in its
  * page's project, and a text block after it has its output. If the page starts a node, that runs beside its blocks.
  *
- * A block with a file name, as in "```ts first.ts", is a whole program. A block without a name, "```ts", is a
+ * A block with a file name after "```ts" is a whole program. A block that has nothing after "```ts" is a
  * fragment, which continues the nearest program above it. The fragments of a program run in the page's order, just
  * before its last line `await db.close()`, or else at its end. A fragment sees the variables of the program and of
  * earlier fragments, and may declare the same names again. It may have imports of one line each, but no exports.
@@ -14,6 +14,7 @@ import { after, before, describe, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { type Project, project } from '../../engine/plugin-host/project.ts'
 import { fileNode } from '../../support/node.ts'
+import { examplesOfDocstrings } from './docstring-examples.ts'
 
 const isTest = (file: string) => file.endsWith('.test.ts')
 
@@ -96,19 +97,6 @@ function blocksOf(page: string): Block[] {
   }))
 }
 
-/** The `@example` of each docstring, as a module. One that opens no store gets a `db`. */
-function examplesOfMethods(): { file: string; text: string }[] {
-  const sections = markdownOf('docs/methods.md').split(/^### /m)
-  return sections.flatMap((section) =>
-    [...section.matchAll(/^```ts\n([^]*?)^```$/gm)].map(([, code = ''], at) => ({
-      file: join('docs/methods', `${section.slice(0, section.indexOf('\n'))}-${at + 1}.ts`),
-      text: code.includes('const db =')
-        ? code
-        : `${code}export declare const db: import('concord-kv').Store\n`,
-    })),
-  )
-}
-
 const pages = [
   'README.md',
   'docs/adapters.md',
@@ -133,8 +121,10 @@ const pages = [
   'docs/http.md',
   'docs/metrics.md',
   'docs/query.md',
+  'docs/shared.md',
   'docs/telemetry.md',
   'docs/testing.md',
+  'docs/thread.md',
   'docs/tracing.md',
   'docs/watch.md',
 ]
@@ -179,7 +169,7 @@ describe('the pages for users', () => {
 
   // All files at once, because the compiler reads everything that the entries import each time.
   test('every block compiles, and so does every example of a docstring', () => {
-    const examples = examplesOfMethods().map(({ file, text }) => at.write(file, text))
+    const examples = examplesOfDocstrings().map(({ file, text }) => at.write(file, text))
     assert.ok(examples.length >= 18)
     assert.deepEqual(at.typecheck([...blocks.map(({ folder, file }) => join(folder, file)), ...examples]), [])
   })
