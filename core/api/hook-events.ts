@@ -43,7 +43,7 @@ export interface CallRequest {
   /**
    * True if the call will change nothing. That is the case for a plugin's operation whose input sets
    * `dryRun`, and for the writes that a dry run checks. It is also true when the store calls a hook function
-   * only to find out whether the function transforms a value (see docs/values.md).
+   * only to find out whether the function transforms a value. Do not count or log such calls.
    */
   readonly isDryRun?: boolean | undefined
   /**
@@ -81,7 +81,11 @@ export interface CallRequest {
    * three times a second. Decide as you would for a new call, but do not count or log these repeated checks.
    */
   readonly isRecheck?: boolean | undefined
-  /** Who makes the call: the application, a plugin, or a client, which uses `connect` or an HTTP route. */
+  /**
+   * Who makes the call: the application, a plugin, or a client, which uses `connect` or an HTTP route.
+   *
+   * With `shared`, the application is a client too.
+   */
   readonly caller: Caller
   /**
    * The name of the plugin that makes the call through `ctx.store` or `call.asPlugin`, and otherwise undefined. No

@@ -115,11 +115,28 @@ export interface PluginHooks {
    * Runs for every call that writes. Return nothing to keep the writes, return `{ writes }` to change their
    * values or TTLs, or throw to refuse the call. You cannot change the keys, the operations or their order,
    * because those are what the caller was authorized to do.
+   *
+   * While your function runs, the caller's later writes to the same keys wait for it. So if it has to write, use
+   * `ctx.store`, never the application's `db`.
+   *
+   * It runs only on the node that receives the call, and not for restores or expiries. It also skips the `records`
+   * of plugins, such as locks, even if another node fills the record's key at the same moment. `authorize` and a
+   * slice's `change` see records like any other key.
+   *
+   * A published message arrives as a put and a delete of a key that begins with `\0message `. `authorize` gets the
+   * channel's name instead.
    */
   readonly write: HookHandle<WriteTap>
   /**
    * Runs for each value that a caller gets, and for each value that is compared on the caller's behalf.
    * Return another value to replace it, return undefined to keep it, or throw to refuse the read.
+   *
+   * It runs on the node, separately for each caller, so it can mask parts of a value depending on `request.actor`.
+   * Put such a function into a plugin without a `write` function. `revert` then skips it, instead of refusing to
+   * write back a masked value.
+   *
+   * Backups, `applied`, `ctx.changes`, indexes, `increment`, slices and the size limits see the stored values. See
+   * also `isFromReadTap` and `isTransformRefusal`.
    */
   readonly read: HookHandle<ReadTap, ReadTapOptions>
   /**
@@ -137,6 +154,12 @@ export interface PluginHooks {
   /**
    * Runs after this node has applied a log entry. It gets the entries in the order of the log, and each entry
    * exactly once until the node restarts.
+   *
+   * After a restart, it gets the end of the log again, with `replay: true`. It misses restored keys, and the
+   * changes that the node skips by installing a snapshot. To process every change, use `ctx.changes`.
+   *
+   * Keep the function short, because the whole node waits for it. Concord reports a function that takes more than
+   * 50 ms.
    */
   readonly applied: HookHandle<AppliedTap>
 }

@@ -35,7 +35,7 @@ export interface ChangeRetention {
   readonly retainBytes: number
   /**
    * Keeps changes that are younger than this many ms, even if the log is larger than `retainBytes`. Default
-   * 0. They are still dropped with `storage: 'memory'`, or when the disk is full.
+   * 0. They are still dropped with `storage: 'memory'`, on PostgreSQL, or when the disk is full.
    */
   readonly retainMs?: number | undefined
 }
@@ -121,7 +121,12 @@ export interface LastBatch {
 
 /** One reader of the change log. */
 export interface ChangeReading extends BufferedIterator<ChangeBatch> {
-  /** All selected batches up to this revision have been read. Also rises while `next` waits. */
+  /**
+   * All selected batches up to this revision have been read. Also rises while `next` waits.
+   *
+   * If you read with a `prefix`, save this position from time to time while no batch arrives. Otherwise changes of
+   * other keys push your saved revision out of the log.
+   */
   readonly position: Revision
 }
 
@@ -129,6 +134,9 @@ export interface ChangeReading extends BufferedIterator<ChangeBatch> {
  * The log of all committed changes of the application's keys, by revision. It covers every kind of write, is
  * the same on every node, and survives a restart. If a revision changed only a plugin's keys or a setting,
  * the log has no batch for it.
+ *
+ * The values are as they are stored, so no `read` hook has decrypted or masked them. On its first run, a reader
+ * should start at `range.oldest` instead of 0, because the earliest changes may be gone.
  */
 export interface ChangeLog {
   /**

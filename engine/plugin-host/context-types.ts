@@ -71,6 +71,9 @@ export interface ProposeOptions extends WriteOptions {
   /**
    * Declares that the command stores no more than it deletes. A store that has reached its memory quota then
    * still accepts the command. Default false.
+   *
+   * Without it, a full store accepts your commands only until the plugin's keys take about 1/32 of the quota.
+   * Concord does not check that the command really frees memory.
    */
   readonly freesMemory?: boolean | undefined
   /**
@@ -118,6 +121,9 @@ export interface PluginSpace {
   /**
    * Reads this node's copy of the keys synchronously, for hook functions that cannot await. The copy may be
    * behind the leader.
+   *
+   * To wait for a change of a key, read it again in the hook `applied`, and after the telemetry events
+   * `snapshot.installed` and `state.restored`.
    */
   readonly local: {
     get<T = unknown>(key: Key): T | undefined
@@ -222,7 +228,11 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
   readonly name: string
   /** This node. */
   readonly node: NodeOfPlugins
-  /** A pino logger that adds the name of the plugin. Values, tokens and secrets are redacted by field name. */
+  /**
+   * A pino logger that adds the name of the plugin. Values, tokens and secrets are redacted by field name.
+   *
+   * The text of a message is not redacted, so put variable data into fields.
+   */
   readonly log: Log
   /**
    * The hooks with which a plugin can inspect, change or refuse calls. Add a function with
@@ -379,6 +389,9 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    * Adds data of this plugin to `reports` in `db.status()`. Call it only during `setup`. `fn` must return
    * plain data. If it throws, the failure is reported and the data is empty. If the data has a text in the field
    * `trouble`, `concord doctor` shows that text as a warning.
+   *
+   * Any caller who may read at least one key sees the data. Leave out sensitive details unless
+   * `reader.mayReadAllKeys` is true.
    */
   reports(fn: (reader: StatusReader) => object): void
   /**

@@ -171,7 +171,16 @@ export interface ClientPlugin {
 /** The config's field `plugins`: on, off, or on with these options. */
 export type PluginsConfig = { readonly [N in PluginName]?: boolean | OptionsOf<N> | undefined }
 
-/** The config's field `use`: third-party plugins, as definitions or names of packages. */
+/**
+ * The config's field `use`: third-party plugins, as definitions or names of packages.
+ *
+ * A name or a path is resolved relative to the config file. A package must contain JavaScript, and have the
+ * condition `default` in its `exports`. The plugin must be its default export, or its only export that is a plugin.
+ *
+ * To leave a plugin unloaded while it is off, Concord must know its name. So call the package
+ * `concord-plugin-<name>`, or set `concord.plugin` in its `package.json`. If you also list `concord.operations` and
+ * `concord.callOptions` there, an error can name the plugin that a call needs.
+ */
 export type UseConfig = readonly (Plugin | string | false | null | undefined)[]
 
 /** The options of a plugin that has none. */
@@ -254,7 +263,7 @@ export interface PluginDefinition<
 > {
   /**
    * The plugin's name in the config, in `db.plugin` and on the command line. It has at most 40 lower-case
-   * letters, digits and dashes.
+   * letters, digits and single dashes, and begins with a letter.
    */
   readonly name: N
   /** Semantic version of the plugin itself. */
@@ -285,11 +294,14 @@ export interface PluginDefinition<
   readonly callOptions?: readonly string[] | undefined
   /**
    * Declares that every member of the cluster must run the plugin, for example because it encrypts values.
-   * Default false. See docs/values.md.
+   * Default false.
    *
    * The plugin becomes active once all members have it. Until then, a write that its `write` hook changes
    * rejects with `NOT_READY`. From then on, a node without the plugin refuses to start with `SLICE_MISSING`, until
    * you call `cluster.retire(name)`.
+   *
+   * Members that still lack the plugin store values unchanged. A backup of the store can be restored only if every
+   * member runs the plugin. With `shared` and on PostgreSQL, every process counts as a member.
    */
   readonly everyMember?: boolean | undefined
   /**
@@ -299,6 +311,9 @@ export interface PluginDefinition<
    * - A node is ready only when it is able to become a voter.
    * - `close()` hands the node's vote over to another member. The time limit for that is the plugin's option
    *   `leaveMs`, or 20,000 ms if the plugin has no such option.
+   *
+   * The plugin must demote a member that is leaving, and respect each member's `operatorChoice`. The leader still
+   * handles one case itself: a voter that loses its data and rejoins under the same name gets its vote back.
    */
   readonly managesMembers?: boolean | undefined
   /**
@@ -318,6 +333,10 @@ export interface PluginDefinition<
   /**
    * Runs when the node starts. Add your hook functions here, and return the plugin's service, which the
    * application gets from `db.plugin(name)`. Do not use the store yet: wait for `ctx.onReady`.
+   *
+   * It runs again whenever Concord restarts the node in the same process, possibly with different data. So keep
+   * your state inside `setup`, not in variables of the module. If `setup` or an `onReady` function fails, `open`
+   * closes the plugins that have already started, and rejects.
    */
   setup(ctx: Context<Command, Result, Settings>, options: Full): S | Promise<S>
   /**
@@ -341,6 +360,12 @@ export interface PluginDefinition<
    *
    * Keep the methods in a module of their own that imports little, because clients have to load them and pass
    * them to `connect` in `use`.
+   *
+   * A client without the code rejects a call with `PLUGIN_UNKNOWN`. Arguments that are plain data are copied, while
+   * functions and objects with methods are passed as they are.
+   *
+   * A write that a method starts after an `await` can be overtaken by the caller's next call. To read and then
+   * write in order, do both in an operation, and call that from the method.
    */
   readonly methods?: ClientMethods | undefined
   /**

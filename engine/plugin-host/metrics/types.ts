@@ -94,6 +94,9 @@ export interface Histogram<Label extends string = never> {
  *
  * Recording a value never throws. An invalid value is dropped, and reported in the event `plugin.failed`. If
  * no exporter is on, recording returns at once and `collect` is never called.
+ *
+ * Metrics start at 0 whenever the node starts. Keep secrets out of labels, because metrics can be scraped without a
+ * token.
  */
 export interface PluginMetrics {
   /** Declares a counter. */

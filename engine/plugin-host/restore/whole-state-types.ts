@@ -32,6 +32,9 @@ export interface WholeState {
    * Opens a consistent snapshot of all keys, which is at least as recent as this call. Writes continue while
    * you read it. The snapshot does not contain request ids, or the cluster's members, votes and secrets.
    *
+   * It contains all data and the hashes of the access tokens, and this call checks no permission. So check the
+   * caller before you hand the snapshot out.
+   *
    * @throws `TIMEOUT`, `NO_LEADER` - no leader could confirm within 10 s that the snapshot is current.
    */
   read(options?: ReadStateOptions): Promise<StateReading>
@@ -47,6 +50,9 @@ export interface WholeState {
    * The restore has two steps. First, all the bytes of `state` are committed as temporary values in this
    * plugin's space. No key changes during that step, or if the restore is refused. Then every member copies
    * its keys and changes the copy. Writes and linearizable reads wait during the second step.
+   *
+   * The keys of the plugin that calls it are not replaced. If `spaces` lists that plugin, the result names it in
+   * `leftOut`.
    *
    * @throws `UNSUPPORTED` - a member's version of Concord, or of a plugin, is too old for the data in `state`.
    *   `NOT_READY` - a member that had to be asked about that has not responded for 10 s. `CORRUPTED` - the bytes are not a whole state, or there are none. `VALUE_TOO_LARGE`, `NOT_UNIQUE`,

@@ -29,6 +29,9 @@ export interface SliceSpace {
    * Returns how many milliseconds of cluster time remain until the key expires, which is always more than 0.
    * Returns null if the key does not expire, and undefined if it is absent. Throws `PLUGIN_INVALID` unless
    * the slice declares `applyVersion: 6`.
+   *
+   * A TTL stays correct when a backup is restored in a cluster with another clock, but `meta.clusterTime` does not.
+   * So to store deadlines, keep one key with a very long TTL, and use its remaining time as a stopwatch.
    */
   ttlMs(key: Key): number | null | undefined
   /**
@@ -45,7 +48,11 @@ export interface SliceSpace {
   put(key: Key, value: Value, options?: { readonly ttlMs?: number | undefined }): void
   /** Deletes the key, and returns whether it existed. */
   delete(key: Key): boolean
-  /** Iterates over the slice's keys and values, in key order. */
+  /**
+   * Iterates over the slice's keys and values, in key order.
+   *
+   * It also visits keys that your loop adds further ahead, so copy the result into an array before you write.
+   */
   scan<T = unknown>(options?: ScanOptions): Iterable<{ readonly key: Key; readonly value: T }>
   /** Reads the application's keys, as they were before the current command. A slice cannot write them. */
   readonly users: {
@@ -246,6 +253,13 @@ export type SliceMeta<Settings> = unknown extends Settings
  * rejects with `PLUGIN_FAILED`. The failure is logged, and counted in `Status.sliceFailures`.
  *
  * `Settings` is what the function `settings` returns, and `Options` is what it takes.
+ *
+ * If new code fails on a logged write that the old code accepted, the node refuses to start, so that the write is
+ * not lost. A single node can give the write up by starting once with `--accept-loss`.
+ *
+ * Retire the plugin before you turn it off. That is not needed if the slice has never had a command, has neither
+ * `change` nor `configure`, and the plugin lacks `everyMember`. But a first command can then arrive while you turn
+ * the plugin off, even if a member is down, and that member would stop.
  */
 export interface Slice<Command, Result, Settings = unknown, Options = Settings> {
   /**
@@ -284,6 +298,10 @@ export interface Slice<Command, Result, Settings = unknown, Options = Settings> 
    * Increase the slice's `version` when you add this function or change the shape of its result. While
    * `meta.version` is still lower, `meta.settings` may have the earlier shape, or be undefined if the lower
    * version had no settings.
+   *
+   * The members switch within about two seconds after the last one has restarted. Restoring a backup does not
+   * change the settings. While no settings are in effect, commands reject with `SLICE_MISSING` or `NOT_READY`. If a
+   * node cannot follow the settings in effect, throw in `onReady`, so that it does not start.
    */
   settings?(options: Options): Settings
   /**
@@ -336,6 +354,9 @@ export interface Slice<Command, Result, Settings = unknown, Options = Settings> 
    *
    * If a later `version` adds or changes this function, keep the old behaviour while `meta.version` is lower.
    * Otherwise members that still run the older code would decide differently.
+   *
+   * It cannot scan. If you need a scan, set a flag in `space`, and let `apply` scan at the next command. A restore
+   * of all keys from a backup that has the slice calls `change` only for keys that have expired since.
    */
   change?(space: Omit<SliceSpace, 'scan'>, change: SliceChange, meta: SliceMeta<Settings>): string | undefined
   /**

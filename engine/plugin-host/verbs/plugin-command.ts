@@ -73,6 +73,9 @@ export interface CommandCall<Service = unknown> {
  * Describes a subcommand that a plugin adds to `concord`. The command line connects to a node, and `run` is
  * called on that node. Everything needed for `--help` and for parsing is plain data, so both work without a
  * node and without `setup`.
+ *
+ * Never accept a secret as an argument, because every user of the machine can see the arguments of a running
+ * command.
  */
 export interface PluginCommand<Service = unknown> {
   /** The words after `concord`. The first is the plugin's name: `acme tickets`. */

@@ -39,6 +39,10 @@ export interface ConformanceOptions<O, S> {
    * the plugin's operations, without their options, beside the built-in plugins and in a cluster. It replays
    * the first 1,000 writes and commands of a node on the plugin's slice, and tries extreme values at the keys
    * of up to 16 of them.
+   *
+   * Close whatever the function opens. If it calls `fetch`, send the header `connection: close`. If `config` turns
+   * `auth` on, the function must create a token for its own calls, for example with
+   * `db.plugin('auth').createToken`.
    */
   readonly exercise?:
     | ((service: S, db: Concord, node: { readonly metric: MetricValue }) => unknown)

@@ -1,4 +1,4 @@
-// Whatever gives a value to a caller, or compares it for one, sees it after the `read` taps (docs/values.md).
+// Whatever gives a value to a caller, or compares it for one, sees it after the `read` taps.
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'

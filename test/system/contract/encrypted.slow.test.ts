@@ -1,4 +1,4 @@
-// The contract of the store holds while the example plugin encrypts all keys, but for the refusals of docs/values.md.
+// The contract of the store holds while the example plugin encrypts all keys, but for the calls in refusals.ts.
 
 import { exampleNamed } from '../../support/examples.ts'
 import type { Config } from '../../../runtime/index.ts'

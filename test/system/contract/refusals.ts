@@ -1,4 +1,4 @@
-/** What docs/values.md lists as refused beside a plugin that transforms values. The other tests leave these calls out. */
+/** The calls that are refused beside a plugin that transforms values. The other tests leave these calls out. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fails } from '../../support/outcome.ts'

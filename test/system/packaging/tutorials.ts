@@ -63,10 +63,6 @@ async function follow(t: TestContext, cwd: string, blocks: ReturnType<typeof blo
     if (language === 'ts') {
       // The only change: deadlines for a slow machine.
       writeFileSync(join(cwd, name), text.replaceAll('open({', '$& timeoutMs: 60_000,'))
-    } else if (language === 'sh' && text.startsWith('curl ')) {
-      // Only the tests in test/system/tools may rely on curl being installed.
-      const response = await fetch(/^curl '(.*)'\n$/.exec(text)![1]!)
-      printed = `${(await response.text()).trimEnd()}\n`
     } else if (language === 'sh' && name === '') {
       const commands = text.replace('NAME', () => /\S+\.backup\b/.exec(printed)![0])
       printed = await outputOf(t, cwd, commands)
@@ -120,12 +116,10 @@ export function testTutorials(application: () => string): void {
     assert.equal(await follow(t, application(), blocksOf('docs/start.md', 'Put, get and delete')), 9)
   })
 
-  test('the commands of plugins.md grow a plugin, test it, pack it, and use it', async (t) => {
-    const [port] = await freePorts(1)
-    const blocks = blocksOf('docs/plugins.md', 'Step 1: a hook').map((block) => ({
-      ...block,
-      text: block.text.replace(/\b4000\b/, String(port)),
-    }))
-    assert.equal(await follow(t, application(), blocks), 9)
+  test('the commands of plugins.md run a plugin, test it, pack it, and use the package', async (t) => {
+    const cwd = application()
+    assert.equal(await follow(t, cwd, blocksOf('docs/plugins.md', 'Hooks')), 2)
+    // The last config names the package. The seat is sold already.
+    assert.equal(await outputOf(t, cwd, 'node sell.ts'), 'false\nRULE_BROKEN\n')
   })
 }
