@@ -54,6 +54,7 @@ const plugin = definePlugin({
       effect: 'write',
       isAdminChange: true,
       target: ['tenant'],
+      // Counting can take long. With its own timeout, the call has no place in the order, and holds up nobody.
       timeoutMs: 600_000,
       async run(call, { tenant: name, ...limits }) {
         checkTenant(name)
@@ -69,6 +70,7 @@ const plugin = definePlugin({
       isAdminChange: true,
       target: ['tenant'],
       order: 'pipelined',
+      // The tenant's keys are listed too. Otherwise a later put could overtake the removal, and be refused.
       touches: ({ tenant: name }) => [
         { space: 'quotas', key: name },
         { prefix: `${name}:`, isRead: true },

@@ -1,3 +1,13 @@
+/**
+ * Keeps each tenant within its quota. A hook could not do that exactly, because two nodes could each admit the last key
+ * that fits. This slice sees all writes in the order of the log, and stores one record for each tenant.
+ *
+ * A tenant may already have a million keys when it gets a quota, and counting them at once would block every node. So
+ * each command counts some of them, and notes in `countedTo` how far it got.
+ *
+ * `change` keeps the usage up to date, and `check` enforces the limits. `check` runs after the whole write is counted, so
+ * a transaction that adds one key and deletes another succeeds even at the limit.
+ */
 import { compareKeys, encodeBody, type Slice, type SliceSpace } from 'concord-kv/plugin'
 
 export interface Limits {

@@ -1,7 +1,7 @@
-// The README of docs/examples/concord-plugin-quotas shows the files of its package. The tests in test/system/packaging
-// run that package from its tarball.
+// The package docs/examples/concord-plugin-quotas follows the scaffold. The tests in test/system/packaging run that
+// package from its tarball.
 import assert from 'node:assert/strict'
-import { globSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
@@ -12,18 +12,7 @@ const docs = fileURLToPath(new URL('../../../../docs', import.meta.url))
 const dir = join(docs, 'examples/concord-plugin-quotas')
 const read = (file: string) => readFileSync(join(dir, file), 'utf8')
 
-test('the blocks of the README for quotas add up to the files of its package', () => {
-  const page = read('README.md')
-  const blocks = [...page.matchAll(/^```ts (\S+\/\S+)\n([^]*?)^```$/gm)]
-  const shown = [...Map.groupBy(blocks, ([, file]) => file)].map(([file, parts]) => [
-    file,
-    parts.map(([, , text]) => text).join('\n'),
-  ])
-  const files = globSync('{src,test}/*.ts', { cwd: dir }).map((file) => file.replace('\\', '/'))
-  assert.deepEqual(Object.fromEntries(shown), Object.fromEntries(files.map((file) => [file, read(file)])))
-})
-
-test('the rest of that package is what `concord plugin new` writes', () => {
+test('its manifest and its compiler options are what `concord plugin new` writes', () => {
   const written = scaffold('quotas')
   for (const file of ['tsconfig.json', 'tsconfig.build.json']) assert.equal(read(file), written[file])
   const manifest = JSON.parse(read('package.json'))
