@@ -19,12 +19,12 @@ A \`ConcordError\` has these fields:
 | \`retryable\` | Whether you can safely make the same call again. That is safe if nothing was applied, or if the call has a \`requestId\`, which keeps it from being applied twice. |
 | \`details\` | Facts for your program to read, such as which field was invalid and what was expected. They never include a stored value or a secret. |
 
-The tables below show the usual outcome of each code, and whether you can retry. A particular error can differ, so **let your code
-decide by the fields of the error itself**. For example, \`TIMEOUT\` usually has the outcome \`unknown\`, but a read that timed out is
+The tables below show whether you can usually retry. The usual outcome is \`not-applied\`, unless the row says otherwise. A particular
+error can differ, so **let your code decide by the fields of the error itself**. For example, \`TIMEOUT\` usually has the outcome \`unknown\`, but a read that timed out is
 \`not-applied\`. And if an operation of a plugin fails after it has already written something, the outcome is \`unknown\`.
 `
 
-const TABLE_HEAD = '| code | meaning | outcome | retry |\n|---|---|---|---|\n'
+const TABLE_HEAD = '| code | meaning | retry |\n|---|---|---|\n'
 
 /** A line comment, which starts a group, or a code with its docstring. */
 const ITEM = /^ {2}\/\/ (?<group>.+)$|^ {2}(?:\/\*\*(?<docstring>[^]*?)\*\/\s+)?(?<code>[A-Z_]+): /gm
@@ -47,6 +47,6 @@ function row(code: ErrorCode, docstring: string | undefined): string {
   if (docstring === undefined) throw new Error(`core/errors.ts: ${code} has no docstring`)
   const meaning = docstring.replaceAll(/\n +\*?/g, '').trim()
   const { outcome, retryable } = ERROR_CODES[code]
-  const retry = retryable ? 'yes' : outcome === 'unknown' ? 'with `requestId`' : 'no'
-  return `| \`${code}\` | ${meaning} | ${outcome} | ${retry} |\n`
+  const retry = outcome === 'unknown' ? 'with `requestId` (outcome `unknown`)' : retryable ? 'yes' : 'no'
+  return `| \`${code}\` | ${meaning} | ${retry} |\n`
 }

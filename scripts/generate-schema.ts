@@ -81,9 +81,6 @@ async function types(): Promise<string> {
   return formatted('runtime/config/types.ts', `${head}\n${written}\n${full}`)
 }
 
-/** How the docstrings and the tables describe a strict option. */
-const STRICT = 'not undefined or empty'
-
 async function interfaces(schema: Schema, rename: (title: string) => string): Promise<string> {
   const text = await compile(retitled(schema, rename), rename(schema.title!), {
     ignoreMinAndMaxItems: true,
@@ -126,7 +123,7 @@ function facts(schema: Schema): string {
     schema.default === undefined ? '' : `default ${JSON.stringify(schema.default)}`,
     bounds(schema),
     schema['x-unit'] ?? '',
-    isStrict(schema) ? STRICT : '',
+    isStrict(schema) ? 'not undefined or empty' : '',
   ].filter((word) => word !== '')
   return words.length === 0 ? '' : `(${words.join('; ')})`
 }
@@ -267,7 +264,7 @@ function tables(plugins: ReadonlyMap<string, Schema>): string {
   for (const [name, property] of Object.entries(core.properties!)) {
     const inside = options.filter(({ keys }) => keys[0] === name)
     if (inside.length === 1 && inside[0]!.keys.length === 1) single.push(inside[0]!)
-    else parts.push(`### ${name}\n\n${property.description ?? ''}\n\n${table(inside)}`)
+    else parts.push(`### ${name}\n\n${property.description ?? ''}\n\n${table(inside, property.description)}`)
   }
   parts.push(`### Others\n\n${table(single)}`)
   for (const [name, schema] of plugins) {
@@ -280,21 +277,26 @@ function tables(plugins: ReadonlyMap<string, Schema>): string {
   return parts.join('\n')
 }
 
-function table(options: readonly Option[]): string {
-  const rows = options.map(({ path, schema, variable, default: standard, secret }) => {
+/** @param introduction The text above the table, which a row does not repeat. */
+function table(options: readonly Option[], introduction = ''): string {
+  const rows = options.map((option) => {
+    const { path, schema, variable, default: standard } = option
     const shown = standard === undefined ? '' : `\`${JSON.stringify(standard)}\``
     const variables = variable === undefined ? '' : `\`${variable}\``
-    const text = `${schema.description ?? ''}${secret ? ' Concord never prints this value.' : ''}${schema['x-path'] ? ' In a config file, the path is relative to that file.' : ''}`
-    return `| \`${path}\` | ${cell(typeWords(schema))} | ${shown} | ${cell([bounds(schema), isStrict(schema) ? STRICT : ''].filter(Boolean).join('; '))} | ${variables} | ${cell(text)} |`
+    const text = schema.description === introduction ? 'See above.' : (schema.description ?? '')
+    return `| \`${path}\` | ${cell(valuesOf(option))} | ${shown} | ${variables} | ${cell(text)} |`
   })
-  return `| option | type | default | bounds | variable | description |\n|---|---|---|---|---|---|\n${rows.join('\n')}\n`
+  return `| option | values | default | variable | description |\n|---|---|---|---|---|\n${rows.join('\n')}\n`
 }
 
-function typeWords(schema: Schema): string {
-  const unit = schema['x-unit'] === undefined ? '' : `, ${schema['x-unit']}`
+/** Such as "bytes; 1,024 to 16,777,216". The page defines "name", "path", "secret" and "strict". */
+function valuesOf({ schema, secret }: Option): string {
   const map =
     typeof schema.additionalProperties === 'object' ? ` of ${typeOf(schema.additionalProperties)}` : ''
-  return typeOf(schema) + map + unit
+  const type = schema['x-path'] ? 'path' : (schema['x-unit'] ?? typeOf(schema) + map)
+  const range = bounds(schema).replaceAll(/(?<=\d) (?=\d)/g, ',')
+  const values = range === bounds(core.properties!['node']!.properties!['id']!) ? ['name'] : [type, range]
+  return [...values, secret ? 'secret' : '', isStrict(schema) ? 'strict' : ''].filter(Boolean).join('; ')
 }
 
 function bounds({ minimum, maximum, minLength, minProperties, 'x-expected': expected }: Schema): string {

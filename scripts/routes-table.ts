@@ -12,28 +12,28 @@ import { cell } from './marked-block.ts'
 /** The page describes these parameters once, for all routes. */
 const COMMON: ReadonlySet<string> = new Set(['timeout_ms', 'consistency', 'forward', 'guard'])
 
-/** One table for the routes of `http` itself, and one for each other plugin. */
+/** One table for the routes of `http` itself, and one for each other plugin. The console's routes are internal. */
 export async function routesTables(): Promise<string> {
   const byPlugin = Map.groupBy(await offeredRoutes(), ({ plugin }) => plugin)
-  const others = [...byPlugin.keys()].filter((plugin) => plugin !== 'http').toSorted()
+  const others = [...byPlugin.keys()].filter((plugin) => plugin !== 'http' && plugin !== 'console').toSorted()
   const tables = ['http', ...others].map((plugin) => {
     const heading = plugin === 'http' ? 'The store and the node' : `The plugin \`${plugin}\``
     const rows = byPlugin.get(plugin)!.map(({ route }) => rowOf(route))
-    return `### ${heading}\n\n| route | what it does | query | body |\n|---|---|---|---|\n${rows.join('\n')}`
+    return `### ${heading}\n\n| route | what it does | fields |\n|---|---|---|\n${rows.join('\n')}`
   })
   return tables.join('\n\n')
 }
 
 function rowOf(route: Route): string {
-  const body = route.hasStream === true ? 'a file' : fieldsOf(route.body)
-  return `| \`${route.method} ${pathOf(route)}\` | ${cell(route.summary)} | ${fieldsOf(route.query)} | ${body} |`
+  const fields = [...new Set([route.query, route.body].flatMap(fieldsOf))]
+  if (route.hasStream === true) fields.push('a file as the body')
+  return `| \`${route.method} ${pathOf(route)}\` | ${cell(route.summary)} | ${fields.join(', ')} |`
 }
 
-const fieldsOf = (schema: JsonSchema | undefined): string =>
+const fieldsOf = (schema: JsonSchema | undefined): string[] =>
   Object.keys(schema?.['properties'] ?? {})
     .filter((name) => !COMMON.has(name))
     .map((name) => `\`${name}\``)
-    .join(', ')
 
 /** Plugins add routes in their `setup`, so this opens a node: in memory, and without a port. */
 async function offeredRoutes(): Promise<readonly OfferedRoute[]> {

@@ -7,6 +7,9 @@ import { addPluginVerb, verbsOfPlugins } from '../runtime/cli/plugin-verbs.ts'
 import { createProgram } from '../runtime/cli/program.ts'
 import { cell } from './marked-block.ts'
 
+/** The page has a section on each of these verbs, so their rows have only the first sentence of their help. */
+const WITH_SECTION = new Set(['start', 'dev', 'doctor', 'put', 'txn', 'export', 'import', 'lock'])
+
 /** One table for each group of the help, and one for each plugin. */
 export async function verbsTables(): Promise<string> {
   const { command: program } = createProgram()
@@ -29,5 +32,7 @@ function rowsOf(verb: Command, name: string): string[] {
   const usage = verb.usage().replace('[options]', '').replaceAll(/[<>]/g, '').replaceAll('...', '…')
   const line = `${name} ${usage.trim().toUpperCase()}`.trim()
   const flags = verb.options.map(({ long }) => `\`${long}\``).join(', ')
-  return [`| \`${line}\` | ${cell(asSentence(verb.description()))} | ${flags} |`]
+  const help = asSentence(verb.description())
+  const text = WITH_SECTION.has(name) ? help.replace(/(?<=\.) [A-Z].*/s, '') : help
+  return [`| \`${line}\` | ${cell(text)} | ${flags} |`]
 }

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { registerHooks } from 'node:module'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { Ajv2020 } from 'ajv/dist/2020.js'
@@ -18,7 +19,7 @@ import { CLI_VARIABLES, filesIn, loadConfig, resolveConfig } from '../../../runt
 import { configSchema } from '../../../runtime/config/schema.ts'
 import { builtinSchemas, generate } from '../../../scripts/generate-schema.ts'
 import { builtins } from '../../../plugins/index.ts'
-import { lines, failure } from './project.ts'
+import { lines, failure, project } from './project.ts'
 
 const root = new URL('../../../', import.meta.url)
 
@@ -147,4 +148,14 @@ test('the annotated example runs unchanged: a single node with its data beside i
   assert.deepEqual(config.warnings, [])
   const production = await loadConfig({ file, env: {}, builtins, mode: 'production' })
   assert.deepEqual(production.warnings, [])
+})
+
+test('the example at the top of the reference page is a valid config', async (t) => {
+  const page = readFileSync(new URL('docs/config.md', root), 'utf8')
+  const [, example = ''] = /^```ts\n([^]*?)^```$/m.exec(page) ?? []
+  const sources = new URL('runtime/config/index.ts', root).href
+  const dir = project(t, { 'concord.config.ts': example.replace('concord-kv', sources) })
+  const file = join(dir, 'concord.config.ts')
+  assert.equal(filesIn(await loadConfig({ file, env: {}, builtins }))?.dir, join(dir, 'data'))
+  assert.equal(filesIn(await loadConfig({ file, env: {}, builtins, mode: 'test' })), undefined)
 })

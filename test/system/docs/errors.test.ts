@@ -14,9 +14,9 @@ test('the error reference is current: npm run schema', () => {
 })
 
 test('every code has one row, with its outcome', () => {
-  const rows = [...page.matchAll(/^\| `([A-Z_]+)` \| .{10,} \| (\S+) \| [^|]+ \|$/gm)]
+  const rows = [...page.matchAll(/^\| `([A-Z_]+)` \| .{10,} \| ([^|]+) \|$/gm)]
   assert.deepEqual(
-    rows.map(([, code, outcome]) => [code, outcome]),
+    rows.map(([, code, retry]) => [code, retry!.includes('outcome `unknown`') ? 'unknown' : 'not-applied']),
     Object.entries(ERROR_CODES).map(([code, { outcome }]) => [code, outcome]),
   )
 })
