@@ -1,6 +1,10 @@
 /**
  * Limits for any store in this process: a file that is appended to and synced, and a `Map`. They are measured in the
  * same run as the cases that are compared with them, and called in the same way.
+ *
+ * A `Map` is measured with copies of the strings, as in a program whose keys come from requests, and with the very
+ * string objects that are looked up. In the second case it only compares their addresses, which no real program can
+ * match. The target for `local.get` refers to the first.
  */
 import fs from 'node:fs'
 import { join } from 'node:path'

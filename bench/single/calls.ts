@@ -1,4 +1,9 @@
-/** One call at a time, beside plain ioredis. */
+/**
+ * One call at a time, beside plain ioredis.
+ *
+ * The "limit" rows measure one call of a rate limiter. An admitted request normally costs a write. With "reserve 20",
+ * one write counts 20 requests in advance, so the process can admit the next 19 without writing.
+ */
 import type { Redis } from 'ioredis'
 import type { LimitOptions } from '../../plugins/coordination/index.ts'
 import type { Store } from '../../runtime/index.ts'

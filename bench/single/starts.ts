@@ -1,4 +1,8 @@
-/** The start of a server with a million keys after a kill, until it has answered a read; and its memory then. */
+/**
+ * The start of a server with a million keys after a kill, until it has answered a read; and its memory then.
+ *
+ * Concord either replays its log, which is measured only once, or loads a snapshot. Redis always loads its RDB file.
+ */
 import { expect } from '../measure.ts'
 import type { Item } from '../peers/peer.ts'
 import { redisPeer, startRedis } from '../peers/redis.ts'

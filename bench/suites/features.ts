@@ -1,4 +1,10 @@
-/** The rows of features/rows.ts, each beside its floor. Needs Linux, for the CPU time of the commands. */
+/**
+ * The rows of features/rows.ts, each beside its floor. Needs Linux, for the CPU time of the commands.
+ *
+ * A floor is a simpler way to do about the same work, such as a `getMany` beside a page of `entries()`. Each row has
+ * stores of its own, in this process. The CPU time is that of all its threads and of the commands that it runs. Linux
+ * counts the time of a command in steps of 10 ms.
+ */
 import { featureRows } from '../features/rows.ts'
 import { skipped } from '../peers/peer.ts'
 import { build } from '../single/nodes.ts'

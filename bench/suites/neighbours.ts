@@ -1,6 +1,9 @@
 /**
  * Mixed traffic: the latency of a durable put beside operations on other keys, relative to that of a put alone. All calls
  * use the store of one follower of three members, and start at a fixed rate, as the requests of a server do.
+ *
+ * The follower starts 200 puts a second: alone, and beside 200 other calls a second. A round is the median of 400 puts,
+ * each timed from its call.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Store } from '../../runtime/index.ts'

@@ -1,6 +1,8 @@
 /**
  * What a cluster of three costs beyond the floor, idle and for one put, and what the plugins of production add. Needs Linux, for
  * the figures of /proc.
+ *
+ * The writing system calls are those of the three servers. Other load on the machine does not change their number.
  */
 import { startFloor } from '../overhead/floor.ts'
 import { etcdPeer } from '../peers/etcd.ts'

@@ -1,6 +1,13 @@
 /**
  * A million keys: loaded, snapshotted during writes, and restarted. Each step has its own process, because the
  * memory, the event loop and the garbage collector of a process are measured.
+ *
+ * The memory includes what V8's young generation and the allocator keep for reuse. It is measured in three states:
+ * - `after a snapshot`: the process has had the whole log in memory.
+ * - `with snapshots at their default`: the process has taken snapshots while it was loaded.
+ * - `after a restart`: the process has loaded a snapshot, and the log after it.
+ *
+ * Other processes lengthen the steps of the event loop, so compare them with the same load without a snapshot.
  */
 import { join } from 'node:path'
 import { reportOf } from '../child.ts'

@@ -1,6 +1,10 @@
 /**
  * A request of Express with a session, a rate limit and a cached page, beside connect-redis and rate-limit-redis. The HTTP client
  * is in this process, whose CPU time does not count. Needs Linux, for the figures of /proc.
+ *
+ * Each setup has its own processes, which run `dist/`. Redis is behind a Unix socket, with plain ioredis and no
+ * password. In the rows "with a token", the application's calls carry a token that has only grants for the three
+ * prefixes in use.
  */
 import { skipped } from '../peers/peer.ts'
 import { concordSite, redisSite, type Site } from '../requests/sites.ts'

@@ -1,6 +1,13 @@
 /**
  * The adapter for Socket.IO beside the one in memory, when all clients of two servers reconnect at once. The clients are in this
  * process, whose CPU time does not count. Needs Linux, for the figures of /proc.
+ *
+ * The clients are in 50 rooms, and `fetchSockets()` must return them all. While they are away, four events go to each
+ * of their rooms, and 4,000 to other rooms. Each client must be recovered, and get its events once and in order. With
+ * the adapter in memory, each server emits all events and fetches only its own sockets.
+ *
+ * The suite needs more than 5,000 open files. `SOCKETS=200` sets the clients per server. `SOCKETS_PROFILE=FILE` saves a
+ * CPU profile of the reconnect at one server with Concord's adapter.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'

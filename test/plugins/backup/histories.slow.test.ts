@@ -2,6 +2,9 @@
 // operator, the printed command ends each fork, and retention deletes nothing across one. No cluster starts empty, unasked, beside
 // backups of its name, or is ready below a revision that they show. A founding waits for a missing backup that a mark names, and
 // retention keeps what a founder would restore.
+//
+// The test begins with prepared situations, such as a cluster that has made one backup. From each, it tries every
+// sequence of four events, or of six before a release. It also runs some longer, fixed sequences.
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { test } from 'node:test'

@@ -1,4 +1,7 @@
 // Simulated fleets with random deploys, kills and partitions: every planned time is accounted for.
+//
+// The counts must add up to the planned times, and no attempt may start twice. With `retries`, each time ends `ok` or
+// has used its attempts.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

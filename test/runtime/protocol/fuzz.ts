@@ -3,6 +3,8 @@
 // A real client makes one call of a real node in this process, over a pair of streams. One frame on the way is damaged, in its
 // bytes or in one field. The call must resolve, or reject with an error of Concord or a MalformedError; the node must report no fault of its own,
 // and must serve the next client. An uncaught error on either side ends the run.
+//
+// The client validates only the parts of an answer that it uses.
 
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'

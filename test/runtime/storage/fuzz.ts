@@ -1,5 +1,5 @@
-// Fuzzes everything that is read from a data directory: segments, snapshots, the identity. Bytes are changed,
-// and the checksums repaired, which would otherwise refuse every case.
+// Fuzzes everything that is read from a data directory: segments, snapshots, files of the change log, `identity.json`
+// and `committed`. Bytes are changed, and the checksums repaired, which would otherwise refuse every case.
 //
 //   npm run fuzz -- --only storage
 //

@@ -1,4 +1,15 @@
-/** Runs the coordination workload (test/support/coordination) in the process of every node, and checks it at the end. */
+/**
+ * Runs the coordination workload (test/support/coordination) in the process of every node, and checks it at the end.
+ *
+ * The TTL is so short that faults cost locks, and holders keep writing after a loss. Each guarded write must come from
+ * a current holder, and the tokens of a mutex must rise. No limit may admit too many calls, and a mirror must equal the
+ * store at its revision. After the faults, every waiter must get its turn.
+ *
+ * Every process also has one schedule with a period of a second. No planned time may start twice. Unless a wall clock
+ * was set, each planned time must start if it has passed on the clock of a process that reached a quorum afterwards.
+ * One time may be missing for each process that has ended, because that process may have claimed a run without calling
+ * the job.
+ */
 import { ConcordError } from '../../../core/errors.ts'
 import { THIS_PROCESS } from '../../../plugins/coordination/locks/process.ts'
 import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'

@@ -1,6 +1,8 @@
 /**
  * The promises of locks about time, which hold only under a single fault. In a repaired cluster, the leader's process
  * holds one lock and a follower's another, both with the default TTL; then the leader fails.
+ *
+ * The leader's lock must pass on within its TTL and 0.5 s.
  */
 import type { Lock } from '../../../plugins/coordination/index.ts'
 import { Violation } from '../raft/invariants.ts'

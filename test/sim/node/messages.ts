@@ -1,4 +1,10 @@
-/** Applications that publish and subscribe, in the process of every node. Each subscriber must get exactly the applied messages of its channels. */
+/**
+ * Applications that publish and subscribe, in the process of every node. Each subscriber must get exactly the applied
+ * messages of its channels.
+ *
+ * A subscription resumes with `after` when its process restarts. It may have a gap only after `onMissed`, and that only
+ * if a fault or the retention may have deleted changes.
+ */
 import { ConcordError } from '../../../core/errors.ts'
 import type { OpenNode } from '../../../runtime/lifecycle/embedded-node.ts'
 import { Violation } from '../raft/invariants.ts'

@@ -1,4 +1,10 @@
-/** Puts that one node makes a few milliseconds apart, without waiting for each other, so that faults find some of them forwarded. */
+/**
+ * Puts that one node makes a few milliseconds apart, without waiting for each other, so that faults find some of them
+ * forwarded.
+ *
+ * They must apply once and in order. They may fail by their deadline or because of a snapshot, but not because a leader
+ * or a connection is lost.
+ */
 import { ConcordError } from '../../../core/errors.ts'
 import { Violation } from '../raft/invariants.ts'
 import { valueOf, wrote } from './call.ts'

@@ -2,6 +2,8 @@
  * One episode: a cluster from its founding to its end, with some minutes of clients and faults. Then all
  * faults end, every key is read on every node, the states are compared, the nodes stop, their directories are
  * checked offline, and the history is checked by checker/.
+ *
+ * A stop without a fault, an undocumented error, and an event loop that is blocked for 15 s are violations too.
  */
 import { spawn } from 'node:child_process'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'

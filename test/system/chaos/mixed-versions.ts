@@ -1,4 +1,9 @@
-/** What operators see of a cluster with members of another build and of this one. */
+/**
+ * What operators see of a cluster with members of another build and of this one.
+ *
+ * `members`, `status`, `doctor`, the console's data and the metrics must have each member's version. The commands of
+ * both builds must exit with 0.
+ */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'

@@ -1,6 +1,7 @@
 /**
  * The crash loop: a real process is killed with SIGKILL at any moment and started again on the same
- * directory. It must have kept every acknowledged write, and nothing that was refused.
+ * directory. It must have kept every acknowledged write, and nothing that was refused. A batch of writes must exist
+ * completely or not at all.
  *
  * Prints a line for every ten rounds, and `ok` at the end. Exits with 1 at the first violation, and keeps the
  * directory for inspection.

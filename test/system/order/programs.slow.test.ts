@@ -1,4 +1,9 @@
-/** Random programs of all built-in writes give the same results whether each call is awaited or none. `SEED=17` repeats one. */
+/**
+ * Random programs of all built-in writes give the same results whether each call is awaited or none. `SEED=17` repeats
+ * one.
+ *
+ * Some of the writes are delayed by compression or by a plugin's slow hook, and some carry tokens or guards.
+ */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,8 @@
 // The application of docs/guides/pm2.md, as four workers under pm2: through reloads, and while its owner is killed.
+//
+// No request may fail during a reload. When the owner, the worker that runs the store, is killed, no acknowledged write
+// may be lost or applied twice, and no watch may miss a change. The scheduled job must run once each time it is due,
+// unless its worker is killed during the run.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'

@@ -1,6 +1,9 @@
 /**
  * Runs every verb as a process of its own on thousands of keys, and checks its effect. Most other tests of the command use a few keys
  * and share a process that stays alive, so they cannot see a verb that exits with 0 before it has finished.
+ *
+ * It uses 4,200 keys, or 20,000 before a release, with and without a running node. It also fails if a verb has no
+ * check.
  */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'

@@ -1,4 +1,25 @@
-/** One run of deploys: instances found a cluster, go through the steps of the plan, and are left in peace at the end. */
+/**
+ * One run of deploys: instances found a cluster, go through the steps of the plan, and are left in peace at the end.
+ *
+ * A run checks these rules:
+ * - Only one cluster ever elects a leader, and no node ends by itself. After an orderly stop of all instances, that is
+ *   either the old cluster or one successor.
+ * - After a stop of all, every instance becomes ready without an operator. The exception is a fork, where none leads
+ *   before the operator's choice. If all disks were lost, the writes from before the newest backup exist.
+ * - A failed release gets no vote, unless its instance is the third member. A leaving voter has its successor within 1
+ *   s.
+ * - Increments and reads of a counter are linearizable. No acknowledged write is lost or applied twice, and no refused
+ *   one exists.
+ * - If a fault leaves a majority of the voters, every other instance acknowledges a write within 15 s. Otherwise that
+ *   time counts from the repair.
+ * - Without a fault no call fails, and `close()` hands the vote over.
+ * - After a quiet time, the members are the instances that run. The votes have the promised number and spread, follow
+ *   the operators' choices, and stay where they are.
+ *
+ * The simulator has limits. To save time, its timers are shorter than the defaults. Faults do not overlap each other,
+ * and spare one instance. The bucket for backups damages no file, and its outage is the only fault that hits an orderly
+ * stop of all.
+ */
 import { status } from '../../../../core/raft/index.ts'
 import { Stream } from '../../../../runtime/testing/prng.ts'
 import { mix } from '../../raft/hash.ts'

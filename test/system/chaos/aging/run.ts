@@ -1,6 +1,10 @@
 /**
  * The aging run: each kind of store goes through equal rounds of a takeover, calls and visits, with an outage before every third.
  * Its figures are taken after each round, and none may grow. At the end, a flag that was set before the first round is undone.
+ *
+ * A figure has grown if its lowest value in the last third of the run exceeds its highest in the first third by more
+ * than its tolerance (growth.ts). Any warning of Node.js fails the run too. The table `epochs` is left out, because it
+ * has a row for each interruption of PostgreSQL.
  */
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'

@@ -3,6 +3,12 @@
  * socket and by HTTP. Members are killed, paused and restarted in turn, a member is killed in the middle of a restore, and the runner of a
  * schedule is killed, while their metrics are scraped and a collector receives their spans. With `from`, the cluster begins in that version and is upgraded member by member instead.
  * On PostgreSQL, two of the three members reach the server through PgBouncer, and there is no client by socket.
+ *
+ * The next fault begins when every part of the workload has made progress again. The run fails in these cases:
+ * - An acknowledged write is lost, or a watch differs from the store.
+ * - A check of locks or schedules fails (test/support/coordination).
+ * - A key contradicts the outcome of a restore, or an audit log is broken.
+ * - No fault explains an error.
  */
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'

@@ -1,6 +1,15 @@
 /**
  * The steps of a run. Deploys come first, and no request may fail during them; they wait only for readiness, as a platform
  * does. Kills and partitions follow, each once the votes are with running instances again.
+ *
+ * During the deploys, each `close()` must hand its vote over, and end within 30 s. After each kill, five running
+ * instances must vote again. An instance that is cut off until it is removed must rejoin in the same process.
+ *
+ * Throughout, there is one cluster id, and the history passes the checker. No session or visit is lost. Holders of the
+ * lock do not overlap, and their tokens rise. No planned time of the schedule starts twice or is missed.
+ *
+ * A blue-green deploy starts six processes beside six that serve, so calls can time out if other programs take most of
+ * two cores.
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'

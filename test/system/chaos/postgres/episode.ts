@@ -1,6 +1,10 @@
 /**
  * One episode on PostgreSQL: the clients and watches of ../episode.ts run while each fault happens once, in the order
  * of the seed. After each, every process must serve again. The history goes to the same checker, branch by branch.
+ *
+ * No process may end. A watch that has received a change that a failover has lost may continue only with a snapshot.
+ * Fencing tokens never repeat or fall. In the end, all processes must agree with a new one, which knows only the
+ * database.
  */
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
