@@ -23,7 +23,7 @@ import { placeWatchers } from './watchers.ts'
 import { createCluster, leaderOf, type SimulatedCluster } from './cluster.ts'
 
 const MAX_NODES = 7
-/** Five nodes need to reach each other while one message in ten is lost (seed 163925). */
+/** Long enough for five nodes to reach each other while one message in ten is lost. */
 const FOUNDING_MS = 600_000
 
 export const run = (plan: Plan, trace?: (line: string) => void): Promise<Outcome<Counters>> =>

@@ -23,7 +23,7 @@ export interface Mutant {
   readonly id: string
   /** What the core does wrong: "a core that …". */
   readonly name: string
-  /** A star in the test plan: the bug needs a rare coincidence. */
+  /** The bug needs a rare coincidence. The output marks it with a star. */
   readonly starred?: true
   /** The coincidence that reveals it; without one, random faults are sufficient. */
   readonly directed?:

@@ -1,4 +1,4 @@
-/** The 24 bugs that the tests must detect, with the numbers of the test plan. */
+/** The basic bugs that the tests must detect, `M`. */
 import { edit, type Mutant } from './mutant.ts'
 
 export const coreMutants: readonly Mutant[] = [

@@ -1,7 +1,4 @@
-/**
- * Other bugs: `N`, and `F` for those that the simulator, or a review of the core for it, has found in this
- * core.
- */
+/** Further bugs that the tests must detect. */
 import { edit, type Mutant } from './mutant.ts'
 
 export const otherMutants: readonly Mutant[] = [
