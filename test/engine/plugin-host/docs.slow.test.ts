@@ -23,7 +23,7 @@ function modulesOf(markdown: string): { file: string; text: string }[] {
   })
 }
 
-// The config under "Packaging" needs the installed package, so only tutorials.ts can use it.
+// The config under "Packaging" needs the installed package, so only the tests of packaging can use it.
 const tutorial = read('plugins').split('\n## Packaging\n')[0]!
 const modules = [tutorial, read('plugin-slices'), read('plugin-reference')].flatMap(modulesOf)
 
