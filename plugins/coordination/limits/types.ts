@@ -65,8 +65,9 @@ export interface LimitOptions extends WriteOptions {
    * Lets frequent calls share one write to the store. With `reserve: 100`, one write takes up to 100 units. For up to a
    * second, this process then answers later calls from the spare units. The range is 1 to 1,000,000. Default 1.
    *
-   * Reserving never lets more than `limit` through. It may let less through, because reserved units count even if they
-   * are never used. A call with a `requestId` or a `guard` does not use reserved units.
+   * Reserving lets more than `limit` through only if a restore or a PostgreSQL failover undoes the write that reserved
+   * the units. Two processes can then spend the same units. Reserving may also let less through, because reserved
+   * units count even if they are never used. A call with a `requestId` or a `guard` does not use reserved units.
    */
   readonly reserve?: number | undefined
 }
