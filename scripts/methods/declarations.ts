@@ -124,7 +124,7 @@ export function ownMembers({ source, node }: Declaration): Member[] {
 }
 
 /** Turns the tags of a docstring into the items of a list. An `@example` is the last tag, and is a block of code already. */
-export function markdown(comment: string): string {
+function markdown(comment: string): string {
   const [text = '', ...examples] = comment.replaceAll(/^ *\* ?/gm, '').split(/^@example\n/m)
   const prose = text
     .replaceAll(/\. (?=@(?:param|throws) )/g, '.\n\n')

@@ -36,26 +36,12 @@ export const isInput = (name: string): boolean =>
   /Options$|^(?:Selection|Comparison|Grant|AuditFilter)$/.test(name)
 
 /** Their names tell a reader more than their definitions would. */
-const PLAIN_NAMES = [
-  ...[
-    'Key',
-    'Value',
-    'Revision',
-    'Store',
-    'Remote',
-    'Transaction',
-    'Concord',
-    'ConfigWith',
-    'ServiceOf',
-    'ClientPlugin',
-    'Log',
-  ],
-  ...['StandardSchema', 'StartedSpan', 'SpanAttributes', 'Ordered', 'Compression'],
-]
+const PLAIN_NAMES =
+  /^(?:Key|Value|Revision|Store|Remote|Transaction|Concord|ConfigWith|ServiceOf|ClientPlugin|Log|StandardSchema|StartedSpan|SpanAttributes|Ordered|Compression)$/
 
 export const hasHeading = (name: string): boolean => Object.values(TYPES_AFTER).flat().includes(name)
 
-export const keepsItsName = (name: string): boolean => hasHeading(name) || PLAIN_NAMES.includes(name)
+export const keepsItsName = (name: string): boolean => hasHeading(name) || PLAIN_NAMES.test(name)
 
 /** Whether the name of a parameter or field already tells this type, as in `key: Key`. */
 export const isObvious = (type: string): boolean =>
