@@ -52,7 +52,7 @@ test('every module compiles', () => {
 })
 
 test('mortal.ts gives a TTL only to sessions that have none', async (t) => {
-  const db = await memoryNode(t, { use: [await loadPlugin('mortal')], plugins: { mortal: true } })
+  const db = await memoryNode(t, { use: [await loadPlugin('mortal')], plugins: { mortal: true } as object })
   await db.put('session/1', 1, { ttl: 60 })
   await db.putMany(['session/2', 'other'].map((key) => ({ key, value: 1 })))
   assert.ok((await db.ttl('session/1'))! <= 60)
@@ -136,7 +136,7 @@ test('a store that has used bans.ts opens without it only after retiring it', as
 test('sold.ts streams the sold seats', async (t) => {
   const { sold } = (await import(pathToFileURL(at.path('sold.ts')).href)) as { sold: Operation }
   const hall = { name: 'hall', version: '1.0.0', apiVersion: 1, setup() {}, operations: { sold } }
-  const db = await memoryNode(t, { use: [hall], plugins: { hall: true } })
+  const db = await memoryNode(t, { use: [hall], plugins: { hall: true } as object })
   await db.put('seats/12', 'ada')
   const records = call(db, 'sold') as unknown as AsyncIterable<unknown>
   assert.deepEqual(await all(records), [{ key: 'seats/12' }])
@@ -145,7 +145,7 @@ test('sold.ts streams the sold seats', async (t) => {
 test('shelf.ts answers below /api/v1', async (t) => {
   const db = await memoryNode(t, {
     use: [await loadPlugin('shelf')],
-    plugins: { shelf: true, http: { port: 0 } },
+    plugins: { shelf: true, http: { port: 0 } } as object,
   })
   await db.put('shelf/dune', 'A3')
   const { body } = await apiOf(db).call('GET', '/api/v1/shelf/dune')

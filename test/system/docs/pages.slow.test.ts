@@ -69,9 +69,9 @@ function withFragments(program: string, fragments: Part[]): string {
 
 /** Splits what a block has printed into the output of its program, and that of each fragment. */
 function outputsOf(printed: string): string[] {
-  const [before = '', ...ofFragments] = printed.split(`${DIVIDER}\n`)
-  const after = ofFragments.pop() ?? ''
-  return [before + after, ...ofFragments]
+  const [beginning = '', ...ofFragments] = printed.split(`${DIVIDER}\n`)
+  const end = ofFragments.pop() ?? ''
+  return [beginning + end, ...ofFragments]
 }
 
 function blocksOf(page: string): Block[] {
