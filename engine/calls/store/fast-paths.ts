@@ -40,7 +40,7 @@ export function fastPut(
 ): Promise<PutResult> {
   const { backend } = store
   const span = store.startSpan('put')
-  const mayWait = store.order?.isIdle === false || backend.admission.values.hasWriteHooks
+  const mayWait = store.order?.isIdle === false || mayWaitLong(backend, key, value)
   if (span !== undefined || store.scope !== undefined || mayWait)
     return runCall(store, { operation: put, first: key, second: value, options, span }) as Promise<PutResult>
 
@@ -58,6 +58,14 @@ export function fastPut(
     result = rejectCall(error, key, observer)
   }
   return holdAnswer(store, result)
+}
+
+/** Such a put must stay out of the list of `beginDirect`, where it would delay the readers of all other keys. */
+function mayWaitLong({ admission, log, writeState }: Backend, key: Key, value: Value): boolean {
+  if (admission.values.hasWriteHooks || log.ruleGate?.isOpen === false) return true
+  const { holds, postponedWrites } = writeState
+  if (!postponedWrites.isIdle) return true
+  return !holds.isEmpty && typeof key === 'string' && holds.holdsBack([{ op: 'put', key, value }])
 }
 
 /**

@@ -105,3 +105,22 @@ test('locks and messages do not wait for an index on all keys', async (t) => {
   await (await db.lock('job')).release()
   await db.publish('news', 1)
 })
+
+test('a put that waits for the index does not delay transactions on other keys', async (t) => {
+  const cluster = await testCluster()
+  atEnd(t, () => cluster.close())
+  await cluster.leader()
+  await cluster.stop('n1')
+  const { db } = await cluster.start('n1', {}, declared)
+  await cluster.stop('n2')
+  await cluster.start('n2', {}, plain)
+  await cluster.stop('n3')
+  await db.put('other', 0)
+  const abort = new AbortController()
+  const waiting = [1, 2].map((n) => db.put('user/1', { email: `${n}` }, { signal: abort.signal }))
+  const aborted = Promise.all(waiting.map((put) => assert.rejects(put, { name: 'AbortError' })))
+  await db.put('other', 1)
+  assert.equal(await db.txn((tx) => tx.get('other'), { timeoutMs: 5000 }), 1)
+  abort.abort()
+  await aborted
+})
