@@ -40,8 +40,11 @@ export class FreeMemory {
     return this.#freeBytes
   }
 
-  /** Also drops the snapshots of the oldest transactions, if their old records take the node beyond its quota. */
-  measure(machine: Machine, limits: MemoryLimits): void {
+  /**
+   * Also drops the snapshots of the oldest transactions, if their old records take the node beyond its quota, or take
+   * the room that writes need.
+   */
+  measure(machine: Machine, limits: MemoryLimits, neededBytes = 0): void {
     const { quotaBytes, heapQuotaBytes } = limits
     this.#use = memoryUse(machine)
     this.#measuredAtIndex = machine.appliedIndex
@@ -52,9 +55,10 @@ export class FreeMemory {
     // A write that only replaces a value passes the quota, although an open transaction may keep the old value.
     const { oldRecords } = machine.users
     const reserveBytes = Math.min(quotaBytes, heapQuotaBytes) * OLD_RECORDS_RESERVE
-    if (this.#freeBytes >= 0 || oldRecords.bytes <= reserveBytes) return
-    oldRecords.shrinkTo(Math.max(reserveBytes, oldRecords.bytes + this.#freeBytes))
-    this.measure(machine, limits)
+    const lackingBytes = neededBytes - this.#freeBytes
+    if (lackingBytes <= 0 || oldRecords.bytes <= reserveBytes) return
+    oldRecords.shrinkTo(Math.max(reserveBytes, oldRecords.bytes - lackingBytes))
+    this.measure(machine, limits, neededBytes)
   }
 
   /** Measures again if the machine has applied an entry since the last time. */

@@ -117,6 +117,11 @@ export class MemoryQuota {
     const growth = { bytes: Math.max(0, bytes), heapBytes: Math.max(0, heapBytes) }
     if (!isGrowth(growth)) return undefined
 
+    // An open transaction must not cost other callers their writes, so its old records give way.
+    const limits = this.#limits.inForce
+    if (machine.users.oldRecords.bytes > 0 && exceeds(sumOf(this.#free.use, this.#pending, growth), limits))
+      this.#free.measure(machine, limits, this.#pending.bytes + growth.bytes)
+
     const reserve = this.#reserveFor(command, dataGrowth)
     const after = sumOf(this.#free.use, this.#pending, growth)
     if (!isStaged(command) && !this.#hasRoom(growth, after, reserve))

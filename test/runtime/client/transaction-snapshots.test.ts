@@ -102,6 +102,17 @@ for (const kind of ['the process', 'a client']) {
     })
   }
 
+  test(`in ${kind}, old values give way to other callers' writes`, async (t) => {
+    const { node, db, writeBoth } = await start(t, { limits: { memoryBytes: 2048 * KiB } })
+    for (let n = 0; n < 15; n++) await node.put(`old/${n}`, large('x'))
+    const seen = await readAcross(db, async () => {
+      await writeBoth('new')
+      for (let n = 0; n < 15; n++) await node.delete(`old/${n}`)
+      for (let n = 0; n < 15; n++) await node.put(`new/${n}`, large('y'))
+    })
+    assert.deepEqual(seen, ['interrupted', 'new'])
+  })
+
   test(`in ${kind}, a full store still keeps a few old values`, async (t) => {
     const { node, db, writeBoth } = await start(t, { limits: { memoryBytes: 1024 * KiB } })
     let count = 0
