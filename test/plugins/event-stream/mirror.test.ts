@@ -1,5 +1,7 @@
 /** `db.mirror` through outages, expiry and invalid values. test/system/contract has what holds on every surface. */
 import assert from 'node:assert/strict'
+import { rename } from 'node:fs/promises'
+import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { inspect } from 'node:util'
 import * as valibot from 'valibot'
@@ -34,6 +36,28 @@ function eventsOf(mirror: Mirror): string[] {
 }
 
 describe('a mirror', () => {
+  test('without localExpiry drops a key at once that was deleted while it had to reload', async (t) => {
+    const [dir, elsewhere] = [await temporary(t), await temporary(t)]
+    const before = await fileNode(t, dir, on)
+    await before.put('m/deleted', 1, { ttl: 3600 })
+    const client = await connect(join(dir, 'data'))
+    atEnd(t, () => client.close())
+    const mirror = await client.mirror({ prefix: 'm/', localExpiry: false, heartbeatMs: 100 })
+    await before.close()
+    await until('the mirror is stale', () => mirror.isStale)
+
+    // The client does not find the node while its directory has another name.
+    await rename(join(dir, 'data'), join(elsewhere, 'data'))
+    const moved = await fileNode(t, elsewhere, on)
+    const { revision } = await moved.delete('m/deleted')
+    await moved.compactHistory()
+    await moved.close()
+    await rename(join(elsewhere, 'data'), join(dir, 'data'))
+    await fileNode(t, dir, on)
+    await until('the mirror has reloaded', () => mirror.revision >= revision)
+    assert.equal(mirror.has('m/deleted'), false)
+  })
+
   test('that is cut off keeps its keys, expires them on time, and announces what it missed', async (t) => {
     const cluster = await testCluster({ nodes: 3, config: on })
     t.after(() => cluster.close())
