@@ -39,7 +39,7 @@ export async function* newestFirst(
   const selection = selectionOf(filter, await findPseudonyms(dir))
   let left = limit
   for (const file of (await listFiles(dir)).reverse()) {
-    if (!selection.mayHave(file)) continue
+    if (!(await selection.mayHave(file))) continue
     for await (const lines of linesFromEnd(file.path)) {
       signal?.throwIfAborted()
       for (const line of lines) {
@@ -62,7 +62,7 @@ export async function* oldestFirst(
   const selection = selectionOf(filter, await findPseudonyms(dir))
   let hasFound = false
   for (const file of await listFiles(dir)) {
-    if (!selection.mayHave(file)) continue
+    if (!(await selection.mayHave(file))) continue
     for await (const { lines } of linesOf(file.path)) {
       signal?.throwIfAborted()
       const matches = lines.flatMap((line) => {

@@ -15,10 +15,13 @@ import type { AuditEntry, AuditFilter } from '../methods.ts'
 import { PSEUDONYM_KEY, isPseudonym, type Pseudonyms } from '../pseudonyms.ts'
 import { hasKeyAsTarget } from '../targets.ts'
 import { jsonOf } from '../text.ts'
+import { linesFromEnd, linesOf } from './read-lines.ts'
 
 /** The upper bound for comparing times as text. A time after the year 9999 begins with '+', which sorts before digits. */
 const LAST_TIME_MS = Date.UTC(9999, 11, 30)
 const TIMESTAMP = '"timestamp":"'
+/** The entries of one file lie within two days of each other, because the writer otherwise begins a new file. */
+const SPAN_OF_FILE_MS = 2 * 86_400_000
 
 /** Returns the timestamp of a line, without parsing the line. */
 function timeTextIn(line: string): string {
@@ -26,9 +29,20 @@ function timeTextIn(line: string): string {
   return line.slice(start, line.indexOf('"', start))
 }
 
+/** Whether both the first and the last entry of a file are later than `timeMs`. False if either is unreadable. */
+async function endsAreAfter({ path }: LogFile, timeMs: number): Promise<boolean> {
+  const isAfter = (line = ''): boolean => Date.parse(timeTextIn(line)) > timeMs
+  for await (const { lines } of linesOf(path)) {
+    if (!isAfter(lines[0])) return false
+    break
+  }
+  for await (const [last] of linesFromEnd(path)) return isAfter(last)
+  return false
+}
+
 export interface Selection {
   /** False if the file cannot contain a matching entry. */
-  mayHave(file: LogFile): boolean
+  mayHave(file: LogFile): Promise<boolean>
   /** Returns the entry if it matches. Invalid JSON never matches. */
   pick(line: string): AuditEntry | undefined
   /**
@@ -91,13 +105,16 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
   }
   // If the filter names an operation, a matching line contains this text. Checking that avoids parsing most lines.
   const operationText = operation === undefined ? '' : `"operation":${jsonOf(operation)}`
-  // A file has no entries that are later than its own day, so the files before the day of `from` are skipped. The files
-  // after `to` must be read, because any of them may have entries from a clock that was set back.
+  // A file has no entries that are later than its own day, so the files before the day of `from` are skipped. The name
+  // of a file after `to` proves nothing, because its entries may be from a clock that was set back.
   const firstDay = from > 0 ? dayOf(from) : ''
   // Timestamps are compared as text, which avoids parsing the lines after `to`. '9' stands for "no bound".
   const lastTime = to < LAST_TIME_MS ? new Date(to).toISOString() : '9'
   return {
-    mayHave: ({ day }) => day >= firstDay,
+    mayHave: async (file) => {
+      if (file.day < firstDay) return false
+      return file.day <= lastTime || !(await endsAreAfter(file, to + SPAN_OF_FILE_MS))
+    },
     pick: (line) => {
       if (!line.includes(operationText) || timeTextIn(line) > lastTime) return undefined
       const entry = entryIn(line)

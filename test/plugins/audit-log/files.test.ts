@@ -2,7 +2,17 @@
 
 import assert from 'node:assert/strict'
 import fs, { existsSync, writeSync } from 'node:fs'
-import { appendFile, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
+import {
+  appendFile,
+  type FileHandle,
+  open,
+  readFile,
+  readdir,
+  rename,
+  rm,
+  stat,
+  writeFile,
+} from 'node:fs/promises'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
@@ -26,6 +36,21 @@ const logsIn = async (dir: string): Promise<string[]> =>
   (await readdir(dir)).filter((name) => name.endsWith('.jsonl')).sort()
 
 describe('the files of the log', () => {
+  test('are not read through if they are long after the period of a search', async (t) => {
+    const dir = await temporary(t)
+    const writer = writerFor(dir)
+    writer.append(puts(['wanted']))
+    const keys = Array.from({ length: 20_000 }, (_, at) => `later/${at}`)
+    writer.append(puts(keys, NOON + 5 * DAY_MS))
+    writer.close()
+    const handle = await open(join(dir, (await logsIn(dir))[0]!))
+    await handle.close()
+    const read = t.mock.method(Object.getPrototypeOf(handle) as FileHandle, 'read')
+    const found = await all(newestFirst(dir, { to: new Date(NOON + 1000), operation: 'put' }, 10))
+    assert.deepEqual(inWords(found, 'key'), ['wanted'])
+    assert.ok(read.mock.callCount() <= 4, `${read.mock.callCount()} reads`)
+  })
+
   test('are named by UTC date and never renamed', async (t) => {
     const dir = await temporary(t)
     const writer = writerFor(dir)
