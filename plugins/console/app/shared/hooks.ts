@@ -55,6 +55,8 @@ export function useLoad<T>(
   const [result, setResult] = useState<{ subject?: object; data?: T | undefined; error?: Error }>({})
   // `reload` raises this number, which restarts the task below.
   const [round, setRound] = useState(0)
+  // The restart happens only after the next render. Until then, a load that began earlier must not deliver its result.
+  const wantedRound = useRef(0)
   const isPaused = !isVisible.use() && everyMs !== undefined
   useTask(
     async (signal) => {
@@ -62,7 +64,7 @@ export function useLoad<T>(
         let waitMs = everyMs
         try {
           const data = await load(signal)
-          if (!signal.aborted) setResult({ subject, data })
+          if (!signal.aborted && round === wantedRound.current) setResult({ subject, data })
         } catch (error) {
           if (signal.aborted) return
           setResult((last) => {
@@ -81,7 +83,7 @@ export function useLoad<T>(
     [subject, round, isPaused, everyMs],
   )
   const { data, error } = result.subject === subject ? result : {}
-  return { data, error, reload: () => setRound((last) => last + 1) }
+  return { data, error, reload: () => setRound(++wantedRound.current) }
 }
 
 /**

@@ -526,4 +526,46 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
       if (user === `token:${id}` && result === 'error') refused.push(operation)
     assert.deepEqual(refused, ['get'])
   })
+
+  await t.test('a read that began before a save does not replace the saved value', async (sub) => {
+    await db.put('late/key', 'old')
+    const page = await open(sub, { url, token: ADMIN, view: 'keys' })
+    await openKey(page, 'late/key')
+    await holds(page, 'old')
+    // From now on, the answer to a read arrives only when the page shows a new revision. That happens once.
+    await page.evaluate(`{
+      const realFetch = fetch
+      const revision = () => /Revision (\\d+)/.exec(document.querySelector('main').textContent)[1]
+      Object.assign(window, { held: [], shown: [revision()] })
+      window.fetch = async (url, options) => {
+        const response = await realFetch(url, options)
+        if (!String(url).includes('bulk/get')) return response
+        const copy = new Response(await response.arrayBuffer(), response)
+        await new Promise((resolve) => held.push(resolve))
+        return copy
+      }
+      new MutationObserver(() => {
+        if (revision() === shown.at(-1)) return
+        shown.push(revision())
+        if (shown.length === 2) for (const resolve of held.splice(0)) resolve()
+      }).observe(document.body, { subtree: true, characterData: true, childList: true })
+    }`)
+    const setHidden = (isHidden: boolean): Promise<unknown> =>
+      page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${isHidden}, configurable: true })
+        document.dispatchEvent(new Event('visibilitychange'))
+        new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))`)
+    const isHeld = async (): Promise<boolean> => (await page.evaluate<number>('held.length')) > 0
+    // A tab that comes back reads its key again.
+    await until('a read is held', async () => {
+      await setHidden(true)
+      await setHidden(false)
+      return isHeld()
+    })
+    await valueOf(page).fill('new')
+    await press(button(page, 'Save'))
+    await until('the save is shown', async () => (await page.evaluate<number>('shown.length')) > 1)
+    await until('the next read is held', isHeld)
+    assert.equal(await page.evaluate('shown.length'), 2)
+    await holds(page, 'new')
+  })
 })
