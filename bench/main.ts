@@ -29,7 +29,7 @@ npm run bench -- SUITE ...         only these
 npm run bench -- published         only those that performance.md shows
 npm run bench -- compare [OTHER]   takes turns with the previous build, or with a commit or a built checkout
 npm run bench -- publish [FILE]    writes a run into docs/internals/performance.md, its chart,
-                                   bench/README.md, and the pages that repeat their figures
+                                   and the pages that repeat their figures
 npm run bench -- quote             only copies the figures of performance.md to the pages that repeat them
 
 --quick          only checks that the suites work: the figures are meaningless
