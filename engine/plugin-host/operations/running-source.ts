@@ -3,7 +3,6 @@
  * knows nothing about the stream's reader.
  */
 import type { Revision } from '../../../core/api/types.ts'
-import type { TimeSlice } from '../../../core/base/time.ts'
 import type { BufferedIterator } from '../../helpers/buffered-iterator.ts'
 
 /**
@@ -13,8 +12,8 @@ export interface Opened {
   readonly source: (calledAt?: Revision) => Promise<AsyncIterable<unknown>>
   /** Called before each record is returned; throws when the reader has lost its permission. */
   readonly reauthorize?: (() => void) | undefined
-  /** Checked between two records, so that a source which always has one does not block the event loop. */
-  readonly timeSlice?: TimeSlice | undefined
+  /** Awaited between two records, so that a source which always has one does not block the event loop. */
+  readonly pause?: (() => Promise<void> | undefined) | undefined
   /** Returns whether plugins' functions on the `read` hook (taps) have run for this reader, and resets that flag. */
   readonly takeHasRunTaps?: (() => boolean) | undefined
   /**
@@ -54,18 +53,11 @@ export class RunningSource {
   }
 
   /**
-   * Lets the event loop run if the time slice is over, which the reader's own work between two records can cause too.
-   * A stream must keep up with the writes, so in a busy application it shares the time of long jobs
-   * (core/base/pause-job.ts). It would otherwise get one record in each pass.
+   * For a record from `take`: may let the event loop run, because the reader's own work between two records counts too.
+   * It never pauses a source with `whenMore`, such as a watch.
    */
-  pause(): Promise<void> | undefined {
-    const { timeSlice } = this.#opened
-    return timeSlice?.isOver === true ? timeSlice.nextOfJob() : undefined
-  }
-
-  /** Begins a new time slice, because the event loop has run while the reader waited for the source. */
-  noteWait(): void {
-    this.#opened.timeSlice?.restart()
+  pauseAfterTake(): Promise<void> | undefined {
+    return this.iterator.whenMore === undefined ? this.#opened.pause?.() : undefined
   }
 
   async next(): Promise<IteratorResult<unknown>> {
@@ -79,7 +71,7 @@ export class RunningSource {
   /** For a record from `next`: throws if the reader has lost its permission, and may let the event loop run. */
   authorizeAndPause(): Promise<void> | undefined {
     this.#opened.reauthorize?.()
-    return this.pause()
+    return this.#opened.pause?.()
   }
 
   /** The id of the last record's content. Undefined if that content may differ between callers. */

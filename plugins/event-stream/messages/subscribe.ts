@@ -59,7 +59,7 @@ export async function subscribe(
   const subscriber = new Subscriber(
     pattern,
     after ?? newest,
-    { handler, onMissed, onError, log: ctx.log, clock: ctx.clock },
+    { handler, onMissed, onError, log: ctx.log },
     hub,
   )
   const close = (): void => subscriber.end()

@@ -5,7 +5,6 @@ import { test } from 'node:test'
 import { settled, stopSystemClock } from '../../support/clock.ts'
 import { memoryNode } from '../../support/node.ts'
 import { rejection } from '../../support/outcome.ts'
-import { until } from '../../support/until.ts'
 
 test('only a stream that outlives a pass of the event loop is held weakly', async (t) => {
   stopSystemClock(t)
@@ -38,9 +37,9 @@ test('a node that closes ends its streams, however young they are', async (t) =>
 
 test('a slow reader of records that are ready lets the event loop run between them', async (t) => {
   const clock = stopSystemClock(t)
-  const db = await memoryNode(t, { plugins: { query: true, 'audit-log': true, 'event-stream': true } })
-  for (let at = 0; at < 40; at++) await db.put(`k${at}`, at)
-  for (const stream of [db.query({}), db.audit.export(), db.watch({ prefix: 'k', after: 0 })]) {
+  const db = await memoryNode(t, { plugins: { query: true, 'audit-log': true } })
+  await Promise.all(Array.from({ length: 40 }, (_, at) => db.put(`k${at}`, at)))
+  for (const stream of [db.query({}), db.audit.export()]) {
     let pass = 0
     const passes: number[] = []
     for await (const _ of stream) {
@@ -48,24 +47,8 @@ test('a slow reader of records that are ready lets the event loop run between th
       setImmediate(() => pass++)
       // The reader works for longer than a slice of time.
       clock.nowMs += 20
-      if (passes.length === 40) break
     }
-    assert.equal(new Set(passes).size, 40)
+    assert.ok(passes.length >= 40)
+    assert.equal(new Set(passes).size, passes.length)
   }
-})
-
-test('a slow handler lets the event loop run between the messages of a backlog', async (t) => {
-  const clock = stopSystemClock(t)
-  const db = await memoryNode(t, { plugins: { 'event-stream': true } })
-  for (let at = 0; at < 40; at++) await db.publish('news', at)
-  let pass = 0
-  const passes: number[] = []
-  const handler = (): void => {
-    passes.push(pass)
-    setImmediate(() => pass++)
-    clock.nowMs += 20
-  }
-  await db.subscribe('news', handler, { after: 0 })
-  await until('all messages have arrived', () => passes.length === 40)
-  assert.equal(new Set(passes).size, 40)
 })
