@@ -236,10 +236,13 @@ export class ChangeReader implements ChangeReading, PrefixReader {
     else this.#lookup.listeners.add(this.wake)
   }
 
-  /** With an empty inbox there is nothing to arrange, because the dispatcher wakes the reader at the next match. */
+  /**
+   * A noted revision may be in a block that must be loaded, even if the dispatcher has since dropped the reader. With
+   * an empty inbox there is nothing to arrange, because the dispatcher wakes the reader at the next match.
+   */
   #waitForInbox(inbox: Notices): void {
-    if (!inbox.isFollowed) this.#wakeInMicrotask()
-    else if (inbox.nextAfter(this.#cursor.position) !== undefined) this.#waitForLog()
+    if (inbox.nextAfter(this.#cursor.position) !== undefined) this.#waitForLog()
+    else if (!inbox.isFollowed) this.#wakeInMicrotask()
   }
 
   #wakeInMicrotask(): void {
