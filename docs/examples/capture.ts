@@ -23,8 +23,8 @@ const TABLES = `
  *
  * The position is written in the same transaction as the rows: after a crash either both exist or neither does, and
  * the watch resumes after the last complete batch. If the changes since then are no longer kept, `changes` gets the
- * differences between `entries` and the store, each at its key's revision, or for a deletion at the snapshot's. This also works if the store was
- * replaced by an empty one, or by an older copy.
+ * differences between `entries` and the store, each at its key's revision, or for a deletion at the snapshot's. This
+ * also works if the store was replaced by an empty one, or by an older copy.
  *
  * @param sql a connection for this function only: a snapshot is one transaction, which stays open until all parts
  *   have arrived.
