@@ -119,9 +119,10 @@ export interface PluginHooks {
    * While your function runs, the caller's later writes to the same keys wait for it. So if it has to write, use
    * `ctx.store`, never the application's `db`.
    *
-   * It runs only on the node that receives the call, and not for restores or expiries. It also skips the `records`
-   * of plugins, such as locks, even if another node fills the record's key at the same moment. `authorize` and a
-   * slice's `change` see records like any other key.
+   * It runs only on the node that receives the call, and not for restores or expiries. It also skips the `records` of
+   * plugins, such as locks. So a record can replace a value that another node has just put at the same key, without
+   * your function being asked. To protect such keys, use `authorize` or a slice's `change`, which see records like any
+   * other key.
    *
    * A published message arrives as a put and a delete of a key that begins with `\0message `. `authorize` gets the
    * channel's name instead.

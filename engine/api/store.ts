@@ -183,7 +183,7 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * number. Pass `by` as a bigint in that case, because TypeScript otherwise types the sum as `number`.
    *
    * @throws `INVALID_VALUE` - nothing was changed. `details.reason` is `not-a-number` if the key holds something else,
-   *   such as the text `'5'`. It is `overflow` if the sum of two integers would not be a safe integer, or if a sum would
+   *   such as the text `'5'`, and `overflow` if the sum of two integers would not be a safe integer, or if a sum would
    *   not be finite. Sums of bigints are exact.
    *
    * @example
@@ -287,6 +287,8 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * `limits.iteratorBytes` for all open iterators together. Beyond that limit, the oldest iterator rejects with
    * `SNAPSHOT_TOO_OLD`. To continue, call `entries` again, and pass the error's `details.cursor` as `after`. The new
    * iterator shows the store at a later moment.
+   *
+   * @throws `SNAPSHOT_TOO_OLD` - The old values of keys that changed during the loop exceed `limits.iteratorBytes`.
    *
    * @example
    * ```ts
@@ -395,10 +397,10 @@ export interface Cluster {
   /**
    * Hands this node's roles as voter and leader over to other members, so that you can stop the node. `close()` does
    * this automatically. The handover works only with a plugin that manages the cluster's members, such as `autopilot`.
-   * On a client, the call applies to the node that the client is connected to.
+   * On a client, the call applies to the node that the client is connected to. Until its restart, the node reports that
+   * it is not ready, although it still serves calls.
    *
-   * Resolves with the node's id once the node has neither role. Until its restart, the node takes neither role again,
-   * and reports that it is not ready, although it still serves calls.
+   * Resolves with the node's id once the node has neither role. It takes neither role again until its restart.
    *
    * If the data is stored in PostgreSQL, nodes have neither role, so the call resolves at once.
    *
@@ -416,13 +418,13 @@ export interface Cluster {
    */
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
-   * Prepares the cluster for turning a plugin off. Some plugins, such as `coordination`, keep internal state on every
-   * member. Others declare that every member must run them. Once such a plugin is in use, no node can start without it
-   * until you have retired it.
+   * Prepares the cluster for turning a plugin off. Once a plugin keeps replicated state, or declares that every member
+   * must run it, no node can start without it until you have retired it. The call drops the plugin's indexes. Repeat it
+   * until the result has no field `pending`.
    *
-   * The call deactivates the plugin's replicated code, and drops its indexes and its cluster-wide settings. All keys
-   * that the plugin wrote stay, including its internal ones. Each member then takes a snapshot, so that it no longer
-   * has to replay the plugin's old writes from its log.
+   * The call also deactivates the plugin's replicated code, and drops its cluster-wide settings. All keys that the
+   * plugin wrote stay, including its internal ones. Each member then takes a snapshot, so that it no longer has to
+   * replay the plugin's old writes from its log.
    *
    * Stop using the plugin before you call this. If the plugin stores new state afterwards, you have to retire it again.
    *

@@ -72,8 +72,8 @@ export interface ProposeOptions extends WriteOptions {
    * Declares that the command stores no more than it deletes. A store that has reached its memory quota then
    * still accepts the command. Default false.
    *
-   * Without it, a full store accepts your commands only until the plugin's keys take about 1/32 of the quota.
-   * Concord does not check that the command really frees memory.
+   * Without it, a full store accepts your commands only until the plugin's keys take about 1/32 of the quota, or 1 MiB
+   * if that is more. Concord does not check that the command really frees memory.
    */
   readonly freesMemory?: boolean | undefined
   /**

@@ -50,14 +50,14 @@ export interface RestoreRequest {
   readonly name: string
   /**
    * Restores only the keys that start with this prefix, which must not be empty. By default, all keys are restored,
-   * including the data of plugins. Tokens and roles are the exception, and are restored only if you set `withAuth`.
+   * including the data of plugins, but tokens and roles only if you set `withAuth`.
    */
   readonly prefix?: string
   /**
-   * If true, the backup's tokens and roles replace the current ones. You cannot combine this option with `prefix`. So
-   * that you are not locked out, the restore is refused if the backup has no permanent (non-expiring) token with the
-   * permission `admin`. A backup from before `auth` was turned on has no tokens or roles, so the current ones stay.
-   * Tokens that you have revoked since the backup become valid again. Default false.
+   * If true, the backup's tokens and roles replace the current ones. Tokens that you have revoked since the backup
+   * become valid again. You cannot combine this option with `prefix`. So that you are not locked out, the restore is
+   * refused if the backup has no permanent (non-expiring) token with the permission `admin`. A backup from before
+   * `auth` was turned on has no tokens or roles, so the current ones stay. Default false.
    */
   readonly withAuth?: boolean
   /**
@@ -122,11 +122,11 @@ export interface RestoreReport {
 /** Lets one call of `db.backup` use a different directory than the config specifies. */
 interface AtPath {
   /**
-   * A directory on this machine to use instead of the backup destination in the config. A relative path is resolved
-   * against the working directory. `db.backup.create` creates the directory if it is missing.
+   * A directory on this machine to use instead of the backup destination in the config. You can pass it only if you got
+   * `db` from `open()` without the option `shared`.
    *
-   * You can pass `path` only if you got `db` from `open()` without the option `shared`. Otherwise the call rejects with
-   * `INVALID_ARGUMENT`.
+   * Otherwise the call rejects with `INVALID_ARGUMENT`. A relative path is resolved against the working directory.
+   * `db.backup.create` creates the directory if it is missing.
    */
   readonly path?: string
 }
@@ -179,10 +179,8 @@ export interface BackupMethods {
   }): Promise<{ readonly name: string }>
   /**
    * Deletes old backups that this cluster has created, and returns their names. It keeps the newest `keepCount`
-   * backups, and also every backup that is younger than `keepDays` days.
-   *
-   * A number that you leave out comes from the config. So to keep just the newest three backups, pass
-   * `{ keepCount: 3, keepDays: 0 }`.
+   * backups, and also every backup that is younger than `keepDays` days. A number that you leave out comes from the
+   * config. So to keep just the newest three backups, pass `{ keepCount: 3, keepDays: 0 }`.
    *
    * Damaged backups do not count towards `keepCount`, and the newest intact backup is always kept.
    *

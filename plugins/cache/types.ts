@@ -127,9 +127,8 @@ export interface Cache<V = unknown> {
   /** Resolves with the cached value, or with undefined after a miss. */
   get<T extends V = V>(key: string, options?: CacheReadOptions): Promise<T | undefined>
   /**
-   * Stores a value in the cache, and resolves with whether it was stored. `V` is the cache's value type.
-   *
-   * The result is false in these cases:
+   * Stores a value in the cache, and resolves with whether it was stored. `V` is the cache's value type. The result is
+   * false in these cases:
    *
    * - The value is too large, has too many tags, or finds no room in the cache.
    * - Too many `set` calls are in progress at once. The option `queuesBursts` of `db.cache` makes them wait instead.

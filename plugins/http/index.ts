@@ -30,6 +30,11 @@ export interface HttpService {
    * A listener for the `upgrade` event of your own HTTP server. If you serve the API through `handler`, add this
    * listener too, so that clients can reach the node with `connect()`. If `http` is `db.plugin('http')`, write
    * `server.on('upgrade', http.upgrade)`.
+   *
+   * Some clients, such as `curl --http2`, offer an upgrade to HTTP/2 with every request. If your server has no other
+   * `upgrade` listener, Concord passes these requests on to your server, but may close the connection afterwards. To
+   * keep it open, create the server with the option
+   * `shouldUpgradeCallback: (request) => request.headers.upgrade !== 'h2c'`.
    */
   readonly upgrade: (request: IncomingMessage, socket: Duplex, head: Buffer) => void
   /** Returns the OpenAPI document that describes this node's HTTP API. */

@@ -50,8 +50,8 @@ export interface Selection<T = unknown> {
    */
   readonly range?: readonly [from: string, to: string]
   /**
-   * Matches keys whose value satisfies this condition. Pass an object such as `{ path: 'age', gte: 18 }`, or a function
-   * that returns true or false. Like a `RegExp` object, a function cannot be sent to another process or thread.
+   * Matches keys whose value satisfies a filter such as `{ path: 'age', gte: 18 }`, or for which your function returns
+   * true. Like a `RegExp` object, a function cannot be sent to another process or thread.
    */
   readonly where?: Filter | ((value: T, entry: Entry<T>) => boolean)
 }

@@ -48,7 +48,7 @@ function addNode(program: Command, run: Run): void {
     .description('Run a node in the foreground. Ctrl-C stops it.')
     .option(
       '--accept-loss',
-      'let this node vote even though a power loss may have erased its latest writes; pass it for one start only',
+      'let this node vote even though a power loss may have erased its latest writes, or start without an old write on which a plugin now fails; pass it for one start only',
     )
     .action(run(async () => (await import('./commands/start.ts')).start))
   program

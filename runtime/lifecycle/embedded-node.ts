@@ -37,8 +37,8 @@ export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
   /** Emitted when the node becomes ready for the first time, that is, when `status().ready` becomes true. */
   ready: { readonly revision: number }
   /**
-   * Emitted when the node has failed and is restarting. You keep using the same `db`, but you lose the locks that you
-   * held. Calls wait for the restarted node, and reject with `NOT_READY` if their `timeoutMs` passes first.
+   * Emitted when the node has failed and is restarting, so that you lose the locks that you held. You keep using the
+   * same `db`. Calls wait for the restarted node, and reject with `NOT_READY` if their `timeoutMs` passes first.
    *
    * `reason` says why the node restarts:
    *
@@ -57,7 +57,7 @@ export interface Concord extends Store, AsyncDisposable {
   readonly local: LocalReads
   /**
    * Waits until the node is ready (`status().ready` is true), and has applied every write that was committed before
-   * this call.
+   * this call. Without `timeoutMs`, the call waits as long as it takes.
    *
    * Some plugin options apply to the whole cluster. The call normally also waits until these options are in effect. It
    * may resolve earlier in two cases:
@@ -65,7 +65,7 @@ export interface Concord extends Store, AsyncDisposable {
    * - A member does not respond.
    * - The members' configs disagree on these options.
    *
-   * Without `timeoutMs`, the call waits as long as it takes, and the log says what the node waits for.
+   * Meanwhile, the log says what the node waits for.
    *
    * @throws `NOT_READY` - The node did not become ready within `timeoutMs`, or it is leaving its cluster.
    * @throws `STOPPED`, `AbortError` - The node has stopped, or the `signal` was aborted.

@@ -3,27 +3,9 @@
 
 /** A later sentence or paragraph is also printed if it has one of these phrases. A test checks that each still occurs. */
 export const ESSENTIAL_PHRASES = [
-  'uses exactly that object',
   'and runs the function again',
   'your later calls can overtake it',
-  'the oldest iterator rejects',
-  'null if the key does not expire',
-  'It is `overflow`',
-  'the whole transaction rejects with',
-  'expired keys will stay in your copy',
-  'Do not change the values',
-  'keeps its last valid value',
-  'Locks are not reentrant',
   'You must then release the lock',
-  'do not encrypt this one',
-  'If it was refused, the milliseconds',
-  'the oldest are skipped',
-  'The pause doubles',
-  'decides how the call answers',
-  'The result is false in these cases',
-  'a function cannot be sent',
-  'become valid again',
-  'A number that you leave out',
 ]
 
 const isEssential = (text: string): boolean => ESSENTIAL_PHRASES.some((phrase) => text.includes(phrase))

@@ -258,8 +258,9 @@ export type SliceMeta<Settings> = unknown extends Settings
  * not lost. A single node can give the write up by starting once with `--accept-loss`.
  *
  * Retire the plugin before you turn it off. That is not needed if the slice has never had a command, has neither
- * `change` nor `configure`, and the plugin lacks `everyMember`. But a first command can then arrive while you turn
- * the plugin off, even if a member is down, and that member would stop.
+ * `change` nor `configure`, and the plugin lacks `everyMember`. Do not use the plugin while you turn it off in that
+ * way. If the slice has settings, a first command can be accepted while a member is down. That member then stops if you
+ * restart it without the plugin.
  */
 export interface Slice<Command, Result, Settings = unknown, Options = Settings> {
   /**

@@ -127,8 +127,8 @@ export interface LimitResult {
   /** How many units are left after this call. It is 0 while the counter is blocked. */
   readonly remaining: number
   /**
-   * If the call was allowed, the milliseconds until the whole limit is available again. If it was refused, the
-   * milliseconds until a call with the same cost would be allowed. It is never negative.
+   * The milliseconds until the whole limit is available again or, if the call was refused, until a call with the same
+   * cost would be allowed. It is never negative.
    */
   readonly resetMs: number
   /** How many units are used after this call. It can exceed `limit` only if the limit was lowered. */
@@ -235,7 +235,8 @@ export interface LimitPage {
 /** What the plugin `coordination` adds to the store for rate limits. Their permissions start with `limits/`. */
 export interface LimitMethods {
   /**
-   * Checks a rate limit that all processes and nodes share, and counts this call if it is allowed.
+   * Checks a rate limit that all processes and nodes share, and counts this call if it is allowed. A call over the
+   * limit does not reject, so always check `ok`.
    *
    * For example, `{ limit: 5, window: 60 }` allows 5 calls in 60 seconds, and the sixth call resolves with `ok: false`.
    * To make one call count as several, pass `cost`. To lock the key out for some seconds once it exceeds the limit,
@@ -279,16 +280,15 @@ export interface LimitMethods {
     add(input: LimitAddOptions): Promise<LimitAddResult>
     /**
      * Changes or reads a counter in one atomic step, without enforcing a limit. Use it with a rate-limiting library
-     * that only needs a place to count, and makes the decisions itself.
-     *
-     * If there is no memory left for a new counter, nothing is counted. The setting
-     * `plugins.coordination.limitsWhenFull` decides how the call answers:
+     * that only needs a place to count, and makes the decisions itself. If there is no memory left for a new counter,
+     * nothing is counted. Except in the mode `set`, the setting `plugins.coordination.limitsWhenFull` then decides how
+     * the call answers:
      *
      * - `error` (the default): it throws `MEMORY_FULL`.
      * - `allow`: it resolves with `ok: true`.
      * - `refuse`: it resolves with `ok: false`.
      *
-     * A call with `mode: 'set'` ignores this setting and throws, so that you know that your count was not stored.
+     * In the mode `set`, a lack of memory always throws, so that you know that your count was not stored.
      *
      * @throws `INVALID_ARGUMENT`, and the errors of a write.
      * @throws `MEMORY_FULL` - there is no memory left for a new counter, as described above.

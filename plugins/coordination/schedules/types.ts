@@ -15,9 +15,8 @@ export interface ScheduleOptions extends CallOptions {
    */
   readonly catchUp?: boolean | undefined
   /**
-   * How many runs may wait to start, from 1 to 1000. Default 100. A run waits if it is due while another run is in
-   * progress, or while the store is unavailable. If too many are waiting, the oldest are skipped. Retries have their
-   * own queue of the same size.
+   * How many runs may wait while another run is in progress or the store is unavailable, from 1 to 1000. If more are
+   * waiting, the oldest are skipped. Default 100. Retries have their own queue of the same size.
    */
   readonly backlog?: number | undefined
   /**
@@ -32,8 +31,8 @@ export interface ScheduleOptions extends CallOptions {
    */
   readonly retries?: number | undefined
   /**
-   * The pause before the first retry, in ms, from 0 to 3,600,000. Default 1000. The pause doubles with each further
-   * retry, up to five minutes. If you set more than five minutes, every pause has the length that you set.
+   * The pause before the first retry, in ms, from 0 to 3,600,000. The pause doubles with each further retry, up to five
+   * minutes. If you set more than five minutes, every pause has the length that you set. Default 1000.
    */
   readonly retryDelayMs?: number | undefined
   /**
@@ -56,7 +55,7 @@ export interface ScheduledRun {
    * `db.schedules.run` requested, it is the time of that request.
    */
   readonly plannedAt: Date
-  /** The number of the attempt. It is 1 for the first run of a planned time, 2 for the first retry, and so on. */
+  /** The number of the attempt, which is 1 for the first run of a planned time, 2 for the first retry, and so on. */
   readonly attempt: number
   /** True if the run was requested by `db.schedules.run`. */
   readonly isManual: boolean

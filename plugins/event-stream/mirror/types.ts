@@ -39,8 +39,8 @@ export interface MirrorOptions<T = unknown> extends CallOptions {
    */
   readonly stripPrefix?: boolean | undefined
   /**
-   * A schema that validates each value, such as one from zod. The mirror holds the schema's output. If the schema
-   * refuses a value, the key keeps its last valid value in the mirror, if it had one. To go without a schema, leave the
+   * A schema that validates each value, such as one from zod. If the schema refuses a value, the key keeps its last
+   * valid value in the mirror, if it had one. The mirror holds the schema's output. To go without a schema, leave the
    * option out: `undefined` is refused.
    */
   readonly schema?: StandardSchema<T>
@@ -117,11 +117,11 @@ export interface MirrorEvents<T = unknown> {
 
 /**
  * A read-only map, as `db.mirror` returns it. It holds a local copy of all keys that start with a given prefix, and of
- * their values. Concord keeps the copy up to date. Reads are synchronous and never throw. The order of the keys is
- * unspecified. An open mirror keeps the process alive.
+ * their values. Concord keeps the copy up to date. Reads are synchronous and never throw. An open mirror keeps the
+ * process alive. Do not change the values. Objects and arrays in them are frozen, but dates, maps, sets and byte arrays
+ * cannot be frozen.
  *
- * Do not change the values. Objects and arrays in them are frozen, but dates, maps, sets and byte arrays cannot be
- * frozen.
+ * The order of the keys is unspecified.
  */
 export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposable {
   /** The mirror shows the keys as they were at this revision of the store. */

@@ -7,8 +7,8 @@ export interface NewIndex {
   /** The name of the index, 1 to 100 characters long. No two indexes can have the same name. */
   readonly name: string
   /**
-   * Indexes only the keys that start with this prefix. Default: all keys. A query can use the index only if the query's
-   * `prefix` starts with this one. For example, an index on `users/` serves a query on `users/eu/`.
+   * Indexes only the keys that start with this prefix. A query can use the index only if the query's `prefix` starts
+   * with this one. For example, an index on `users/` serves a query on `users/eu/`. Default: all keys.
    */
   readonly prefix?: string | undefined
   /** The field of the values to index, such as `'address.city'`. */
@@ -20,8 +20,8 @@ export interface NewIndex {
   readonly paths?: readonly Path[] | undefined
   /**
    * If true, a write is refused if it would give two keys the same value in this index. A field is not checked if it is
-   * missing, null, an array or an object. With `multi`, each item of an array is checked by the same rule. Two keys can
-   * swap their values if you change both in one atomic write. Default false.
+   * missing, null or an object, or an array without `multi`. With `multi`, each item of an array is checked by the same
+   * rule. Two keys can swap their values if you change both in one atomic write. Default false.
    */
   readonly unique?: boolean | undefined
   /**
