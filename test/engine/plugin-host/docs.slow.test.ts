@@ -41,7 +41,7 @@ async function loadPlugin(name: string) {
 
 async function clusterWith(t: TestContext, name: string) {
   const config = { use: [await loadPlugin(name)], plugins: { [name]: true } }
-  const cluster = await testCluster({ nodes: 3, seed: 1, config: config as never })
+  const cluster = await testCluster({ nodes: 3, seed: 1, config })
   t.after(() => cluster.close())
   return cluster
 }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { createServer, type Server } from 'node:http'
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
@@ -15,22 +15,23 @@ const example = /^```js own-place\.config\.js\n([^]*?)^```$/m.exec(page)![1]!
 /** The server that the example expects. */
 function fileServer(files: Map<string, Buffer>): Server {
   const time = new Date().toISOString()
-  return createServer(async (request, response) => {
-    const name = request.url!.slice(1)
+  const answer = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
+    const path = request.url!.slice(1)
     if (request.method === 'PUT') {
-      files.set(name, await buffer(request))
+      files.set(path, await buffer(request))
       response.end()
     } else if (request.method === 'DELETE') {
-      files.delete(name)
+      files.delete(path)
       response.end()
-    } else if (name === '') {
+    } else if (path === '') {
       response.end(JSON.stringify([...files].map(([name, bytes]) => ({ name, size: bytes.length, time }))))
     } else {
       const [, first = 0, last = Infinity] = /^bytes=(\d+)-(\d+)$/.exec(request.headers.range ?? '') ?? []
-      response.statusCode = files.has(name) ? 200 : 404
-      response.end(files.get(name)?.subarray(Number(first), Number(last) + 1))
+      response.statusCode = files.has(path) ? 200 : 404
+      response.end(files.get(path)?.subarray(Number(first), Number(last) + 1))
     }
-  })
+  }
+  return createServer((request, response) => void answer(request, response))
 }
 
 test('the example of a backup destination stores, restores and deletes backups', async (t) => {

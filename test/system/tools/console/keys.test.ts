@@ -529,11 +529,11 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
 
   await t.test('a read that began before a save does not replace the saved value', async (sub) => {
     await db.put('late/key', 'old')
-    const page = await open(sub, { url, token: ADMIN, view: 'keys' })
-    await openKey(page, 'late/key')
-    await holds(page, 'old')
+    const tab = await open(sub, { url, token: ADMIN, view: 'keys' })
+    await openKey(tab, 'late/key')
+    await holds(tab, 'old')
     // From now on, the answer to a read arrives only when the page shows a new revision. That happens once.
-    await page.evaluate(`{
+    await tab.evaluate(`{
       const realFetch = fetch
       const revision = () => /Revision (\\d+)/.exec(document.querySelector('main').textContent)[1]
       Object.assign(window, { held: [], shown: [revision()] })
@@ -551,21 +551,21 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
       }).observe(document.body, { subtree: true, characterData: true, childList: true })
     }`)
     const setHidden = (isHidden: boolean): Promise<unknown> =>
-      page.evaluate(`Object.defineProperty(document, 'hidden', { value: ${isHidden}, configurable: true })
+      tab.evaluate(`Object.defineProperty(document, 'hidden', { value: ${isHidden}, configurable: true })
         document.dispatchEvent(new Event('visibilitychange'))
         new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))`)
-    const isHeld = async (): Promise<boolean> => (await page.evaluate<number>('held.length')) > 0
+    const isHeld = async (): Promise<boolean> => (await tab.evaluate<number>('held.length')) > 0
     // A tab that comes back reads its key again.
     await until('a read is held', async () => {
       await setHidden(true)
       await setHidden(false)
       return isHeld()
     })
-    await valueOf(page).fill('new')
-    await press(button(page, 'Save'))
-    await until('the save is shown', async () => (await page.evaluate<number>('shown.length')) > 1)
+    await valueOf(tab).fill('new')
+    await press(button(tab, 'Save'))
+    await until('the save is shown', async () => (await tab.evaluate<number>('shown.length')) > 1)
     await until('the next read is held', isHeld)
-    assert.equal(await page.evaluate('shown.length'), 2)
-    await holds(page, 'new')
+    assert.equal(await tab.evaluate('shown.length'), 2)
+    await holds(tab, 'new')
   })
 })
