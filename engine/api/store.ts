@@ -76,7 +76,9 @@ export interface StoreDefaults {
   readonly consistency?: Consistency | undefined
   /** How long each call may take, in milliseconds, from 1 to 2^31-1. */
   readonly timeoutMs?: number | undefined
-  /** Aborts every call. The `signal` of a call, or of a further `with`, applies as well: whichever aborts first. */
+  /**
+   * Aborts every call. If a call or a further `with` has its own `signal`, either signal aborts the call.
+   */
   readonly signal?: AbortSignal | undefined
   /** The access token that each call presents when access control (the plugin `auth`) is on. */
   readonly token?: string | undefined
@@ -182,9 +184,9 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * The sum has the same type as the stored value. So if the key holds a bigint, you get a bigint even when `by` is a
    * number. Pass `by` as a bigint in that case, because TypeScript otherwise types the sum as `number`.
    *
-   * @throws `INVALID_VALUE` - nothing was changed. `details.reason` is `not-a-number` if the key holds something else,
-   *   such as the text `'5'`, and `overflow` if the sum of two integers would not be a safe integer, or if a sum would
-   *   not be finite. Sums of bigints are exact.
+   * @throws `INVALID_VALUE` - the key holds no number (the text `'5'` is none), or the sum is not finite, or two
+   *   integers add up to an unsafe integer. Nothing was changed, and `details.reason` is `not-a-number` or `overflow`.
+   *   Sums of bigints are exact.
    *
    * @example
    * ```ts
@@ -301,8 +303,8 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * Returns another `db` object for the same data, which uses the given options as defaults for every call. For
    * example, `db.with({ token })` makes every call with that access token.
    *
-   * `token: undefined` stands for a user who has sent no token. With access control on, such calls reject with
-   * `UNAUTHORIZED`, even if `db` has a token or is trusted. For any other option, `undefined` keeps the default of `db`.
+   * Passing `undefined` for an option keeps the default of `db`. The exception is `token: undefined`, which means "no
+   * token". With access control on, such calls reject with `UNAUTHORIZED`, even if `db` itself has access.
    *
    * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value.
    */
@@ -397,8 +399,8 @@ export interface Cluster {
   /**
    * Hands this node's roles as voter and leader over to other members, so that you can stop the node. `close()` does
    * this automatically. The handover works only with a plugin that manages the cluster's members, such as `autopilot`.
-   * On a client, the call applies to the node that the client is connected to. Until its restart, the node reports that
-   * it is not ready, although it still serves calls.
+   * On a client, the call applies to the node that the client is connected to. Afterwards the node still serves calls,
+   * but reports that it is not ready until you restart it.
    *
    * Resolves with the node's id once the node has neither role. It takes neither role again until its restart.
    *
@@ -418,9 +420,9 @@ export interface Cluster {
    */
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
-   * Prepares the cluster for turning a plugin off. Once a plugin keeps replicated state, or declares that every member
-   * must run it, no node can start without it until you have retired it. The call drops the plugin's indexes. Repeat it
-   * until the result has no field `pending`.
+   * Prepares the cluster for turning a plugin off. You need this for a plugin that keeps replicated state, or that
+   * every member must run. Otherwise nodes refuse to start without the plugin. The call drops the plugin's indexes.
+   * Repeat it until the result has no field `pending`.
    *
    * The call also deactivates the plugin's replicated code, and drops its cluster-wide settings. All keys that the
    * plugin wrote stay, including its internal ones. Each member then takes a snapshot, so that it no longer has to

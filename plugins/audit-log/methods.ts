@@ -127,7 +127,9 @@ export interface AuditFilter {
   readonly user?: string
   /** Matches only successful calls (`ok`), or only failed calls (`error`). */
   readonly result?: 'ok' | 'error'
-  /** Matches entries that name this key or have it as their `prefix`, whether the log has it in plain text or as a pseudonym. */
+  /**
+   * Matches entries whose key or `prefix` is this text. This also works if the log hides keys behind pseudonyms.
+   */
   readonly key?: string
 }
 

@@ -49,8 +49,8 @@ export interface RestoreRequest {
   /** The name of the backup, as `db.backup.list` returns it. */
   readonly name: string
   /**
-   * Restores only the keys that start with this prefix, which must not be empty. By default, all keys are restored,
-   * including the data of plugins, but tokens and roles only if you set `withAuth`.
+   * Restores only the keys that start with this prefix, which must not be empty. By default, everything is restored
+   * except tokens and roles, which need `withAuth`.
    */
   readonly prefix?: string
   /**
@@ -67,8 +67,9 @@ export interface RestoreRequest {
    */
   readonly keepTtl?: boolean
   /**
-   * A node that has an encryption key refuses an unencrypted backup with `INVALID_ARGUMENT`, because anyone who can
-   * write to the destination could have made it. If true, the node accepts it. Default false.
+   * If true, a node with an encryption key accepts an unencrypted backup. Otherwise the call rejects with
+   * `INVALID_ARGUMENT`, because anyone who can write to the backup destination could have forged the file. Default
+   * false.
    */
   readonly allowUnencrypted?: boolean
   /** If true, the call changes nothing, and only reports what would change. Default false. */

@@ -47,8 +47,8 @@ export interface Query<T = unknown> extends Selection<T> {
    */
   readonly after?: Key | undefined
   /**
-   * Set this to false if you need only the keys. Each entry's `value` is then undefined. If `order` names a field, the
-   * values still count towards the 32 MiB that a sorted query may collect. Default true.
+   * Set this to false if you need only the keys. Each entry's `value` is then undefined. A query that sorts by a field
+   * still collects the values, so its limit of 32 MiB includes them. Default true.
    */
   readonly values?: boolean | undefined
 }

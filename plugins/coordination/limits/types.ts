@@ -164,7 +164,8 @@ export interface LimitCountOptions extends WriteOptions {
   /** The amount to add, or the new count in the mode `set`. It is a whole number, and may be negative. Default 0. */
   readonly by?: number | undefined
   /**
-   * The seconds until the counter expires, from 0.001 seconds to 100 years. The modes `set` and `extend` require it.
+   * The seconds until the counter expires, from 0.001 seconds to 100 years. The modes `set` and `extend` of
+   * `db.limits.count` require it.
    */
   readonly ttl?: number | undefined
   /** One of the three modes above. Default `add`. */
@@ -281,14 +282,14 @@ export interface LimitMethods {
     /**
      * Changes or reads a counter in one atomic step, without enforcing a limit. Use it with a rate-limiting library
      * that only needs a place to count, and makes the decisions itself. If there is no memory left for a new counter,
-     * nothing is counted. Except in the mode `set`, the setting `plugins.coordination.limitsWhenFull` then decides how
-     * the call answers:
+     * nothing is counted. The mode `set` then always throws. In the other modes, `plugins.coordination.limitsWhenFull`
+     * decides:
      *
      * - `error` (the default): it throws `MEMORY_FULL`.
      * - `allow`: it resolves with `ok: true`.
      * - `refuse`: it resolves with `ok: false`.
      *
-     * In the mode `set`, a lack of memory always throws, so that you know that your count was not stored.
+     * The mode `set` throws so that you know that your count was not stored.
      *
      * @throws `INVALID_ARGUMENT`, and the errors of a write.
      * @throws `MEMORY_FULL` - there is no memory left for a new counter, as described above.

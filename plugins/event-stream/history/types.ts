@@ -132,9 +132,9 @@ export interface RevertOptions extends WriteOptions {
   /**
    * The seconds until the key expires, greater than 0. The default depends on the value that you bring back:
    *
-   * - A value from `changes` gets the TTL that it had then, counted from now.
-   * - The `earliest` value keeps the key's current TTL if the key has not changed since `earliest.revision`.
-   * - If the key has changed since then, the TTL of the `earliest` value is no longer known, so the key does not expire.
+   * - A value from the `changes` of `db.history` gets the TTL that it had then, counted from now.
+   * - For the value in the history's field `earliest`, no TTL was recorded. If the key has not changed since that
+   * revision, it keeps its current TTL. Otherwise it does not expire.
    */
   readonly ttl?: number | undefined
 }

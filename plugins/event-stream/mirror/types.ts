@@ -47,8 +47,8 @@ export interface MirrorOptions<T = unknown> extends CallOptions {
   /**
    * Whether the mirror itself removes a key when the key's TTL runs out, by the clock of this process. Default true, so
    * keys expire even while the node is unreachable. With false, a key is removed only when the cluster reports its
-   * expiry, so all keys stay during an outage. After the outage, an expired key stays for as long as its TTL, but at
-   * most 10 seconds, so that its owner has time to write it again. Choose false for keys that are renewed regularly.
+   * expiry, so all keys stay during an outage. Afterwards, an expired key stays up to 10 more seconds (never longer
+   * than its TTL), so that its owner can write it again. Choose false for keys that are renewed regularly.
    */
   readonly localExpiry?: boolean | undefined
   /**

@@ -19,9 +19,9 @@ export interface NewIndex {
    */
   readonly paths?: readonly Path[] | undefined
   /**
-   * If true, a write is refused if it would give two keys the same value in this index. A field is not checked if it is
-   * missing, null or an object, or an array without `multi`. With `multi`, each item of an array is checked by the same
-   * rule. Two keys can swap their values if you change both in one atomic write. Default false.
+   * If true, a write is refused if it would give two keys the same value in this index. Missing fields, null and
+   * objects are not checked, and arrays are checked only with `multi`. Each item of the array is then checked by the
+   * same rule. Two keys can swap their values if you change both in one atomic write. Default false.
    */
   readonly unique?: boolean | undefined
   /**
