@@ -3,7 +3,7 @@
  * memory quota. Working out exactly what a command adds is costly, so memory-quota.ts does it only near the quota.
  */
 import type { MemoryLimits } from '../../core/api/status.ts'
-import { type Machine, type MemoryUse, memoryUse, noUse } from '../../core/machine/index.ts'
+import { type Machine, type MemoryUse, addUse, memoryUse, noUse } from '../../core/machine/index.ts'
 
 /**
  * Commands pass unexamined while they are smaller than the free memory divided by this factor. A command adds at most
@@ -30,7 +30,7 @@ export class FreeMemory {
   /** `UNEXAMINED_FACTOR`, raised for the present indexes. */
   #factor = UNEXAMINED_FACTOR
 
-  /** The size of the data. */
+  /** The size of the data, with the old records of open transactions. */
   get use(): Readonly<MemoryUse> {
     return this.#use
   }
@@ -46,14 +46,14 @@ export class FreeMemory {
    */
   measure(machine: Machine, limits: MemoryLimits, neededBytes = 0): void {
     const { quotaBytes, heapQuotaBytes } = limits
-    this.#use = memoryUse(machine)
+    const { oldRecords } = machine.users
+    this.#use = addUse(memoryUse(machine), oldRecords)
     this.#measuredAtIndex = machine.appliedIndex
     this.#factor = UNEXAMINED_FACTOR
     for (const { definition } of machine.indexes.values())
       this.#factor += definition.multi ? DERIVED_FACTOR.multiIndex : DERIVED_FACTOR.index
     this.#freeBytes = Math.min(quotaBytes - this.#use.bytes, heapQuotaBytes - this.#use.heapBytes)
     // A write that only replaces a value passes the quota, although an open transaction may keep the old value.
-    const { oldRecords } = machine.users
     const reserveBytes = Math.min(quotaBytes, heapQuotaBytes) * OLD_RECORDS_RESERVE
     const lackingBytes = neededBytes - this.#freeBytes
     if (lackingBytes <= 0 || oldRecords.bytes <= reserveBytes) return

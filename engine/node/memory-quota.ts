@@ -117,11 +117,7 @@ export class MemoryQuota {
     const growth = { bytes: Math.max(0, bytes), heapBytes: Math.max(0, heapBytes) }
     if (!isGrowth(growth)) return undefined
 
-    // An open transaction must not cost other callers their writes, so its old records give way.
-    const limits = this.#limits.inForce
-    if (machine.users.oldRecords.bytes > 0 && exceeds(sumOf(this.#free.use, this.#pending, growth), limits))
-      this.#free.measure(machine, limits, this.#pending.bytes + growth.bytes)
-
+    if (machine.users.oldRecords.bytes > 0) this.#makeRoom(sumOf(this.#pending, growth))
     const reserve = this.#reserveFor(command, dataGrowth)
     const after = sumOf(this.#free.use, this.#pending, growth)
     if (!isStaged(command) && !this.#hasRoom(growth, after, reserve))
@@ -129,6 +125,14 @@ export class MemoryQuota {
 
     this.#countAsPending(growth, reserve, 1)
     return () => this.#countAsPending(growth, reserve, -1)
+  }
+
+  /** Drops old records of transactions if only they keep writes from fitting, because those must not cost a write. */
+  #makeRoom(needed: MemoryUse): void {
+    const { machine } = this.#node
+    const limits = this.#limits.inForce
+    const fits = (use: MemoryUse): boolean => !exceeds(sumOf(use, needed), limits)
+    if (!fits(this.#free.use) && fits(memoryUse(machine))) this.#free.measure(machine, limits, needed.bytes)
   }
 
   /** Returns the reserve from which a command may take room beyond the quota, if there is one. */

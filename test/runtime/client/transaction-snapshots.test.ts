@@ -113,6 +113,29 @@ for (const kind of ['the process', 'a client']) {
     assert.deepEqual(seen, ['interrupted', 'new'])
   })
 
+  test(`in ${kind}, a write that cannot fit anyway leaves the old values`, async (t) => {
+    const { node, db, writeBoth } = await start(t, { limits: { memoryBytes: 1024 * KiB } })
+    await writeBoth(large('x'))
+    const tooMany = Array.from({ length: 15 }, (_, n) => ({ key: `new/${n}`, value: large('z') }))
+    const seen = await readAcross(db, async () => {
+      await writeBoth(large('y'))
+      await assert.rejects(node.putMany(tooMany), { code: 'MEMORY_FULL' })
+    })
+    assert.deepEqual(seen, ['xxx'])
+  })
+
+  test(`in ${kind}, old values do not keep an index from being created`, async (t) => {
+    const { node, db } = await start(t, { limits: { memoryBytes: 2048 * KiB }, plugins: { query: true } })
+    await node.putMany(Array.from({ length: 400 }, (_, n) => ({ key: `u/${n}`, value: `${n}`.padEnd(400) })))
+    let isFull = false
+    for (let n = 0; !isFull; n++) await node.put(`old/${n}`, large('x')).catch(() => (isFull = true))
+    await readAcross(db, async () => {
+      await node.deleteWhere({ prefix: 'old/' })
+      await node.indexes.create({ name: 'text', prefix: 'u/', path: [] })
+    })
+    assert.equal((await node.indexes.list()).length, 1)
+  })
+
   test(`in ${kind}, a full store still keeps a few old values`, async (t) => {
     const { node, db, writeBoth } = await start(t, { limits: { memoryBytes: 1024 * KiB } })
     let count = 0
