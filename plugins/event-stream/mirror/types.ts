@@ -49,6 +49,8 @@ export interface MirrorOptions<T = unknown> extends CallOptions {
    * keys expire even while the node is unreachable. With false, a key is removed only when the cluster reports its
    * expiry, so all keys stay during an outage. Afterwards, an expired key stays up to 10 more seconds (never longer
    * than its TTL), so that its owner can write it again. Choose false for keys that are renewed regularly.
+   * If the mirror has to reload, it cannot tell expired keys from deleted ones, so a deleted key with a TTL of up to a
+   * minute stays as well.
    */
   readonly localExpiry?: boolean | undefined
   /**

@@ -1,6 +1,6 @@
 /** `db.mirror` through outages, expiry and invalid values. test/system/contract has what holds on every surface. */
 import assert from 'node:assert/strict'
-import { rename } from 'node:fs/promises'
+import { cp, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { inspect } from 'node:util'
@@ -56,6 +56,26 @@ describe('a mirror', () => {
     await fileNode(t, dir, on)
     await until('the mirror has reloaded', () => mirror.revision >= revision)
     assert.equal(mirror.has('m/deleted'), false)
+  })
+
+  test('without localExpiry gives a short-lived key its grace after the store has lost it', async (t) => {
+    const [dir, copy] = [await temporary(t), await temporary(t)]
+    await (await fileNode(t, dir, on)).close()
+    await cp(dir, copy, { recursive: true })
+    const before = await fileNode(t, dir, on)
+    await before.put('m/renewed', 1, { ttl: 60 })
+    const client = await connect(join(dir, 'data'))
+    atEnd(t, () => client.close())
+    const mirror = await client.mirror({ prefix: 'm/', localExpiry: false, heartbeatMs: 100 })
+    await before.close()
+    await until('the mirror is stale', () => mirror.isStale)
+
+    await rm(join(dir, 'data'), { recursive: true })
+    await rename(join(copy, 'data'), join(dir, 'data'))
+    const keysWhenFresh = new Promise((resolve) => mirror.on('fresh', () => resolve([...mirror.keys()])))
+    await fileNode(t, dir, on)
+    await until('the mirror has reloaded', () => !mirror.isStale)
+    assert.deepEqual(await keysWhenFresh, ['m/renewed'])
   })
 
   test('that is cut off keeps its keys, expires them on time, and announces what it missed', async (t) => {
