@@ -20,7 +20,10 @@ import { linesFromEnd, linesOf } from './read-lines.ts'
 /** The upper bound for comparing times as text. A time after the year 9999 begins with '+', which sorts before digits. */
 const LAST_TIME_MS = Date.UTC(9999, 11, 30)
 const TIMESTAMP = '"timestamp":"'
-/** The entries of one file lie within two days of each other, because the writer otherwise begins a new file. */
+/**
+ * The entries of one file lie within two days of each other, because the writer otherwise begins a new file. Files of
+ * 0.1.4 lack that bound. A search misses their entries if the clock went back by days, and returned within one file.
+ */
 const SPAN_OF_FILE_MS = 2 * 86_400_000
 
 /** Returns the timestamp of a line, without parsing the line. */
