@@ -55,9 +55,9 @@ export interface ConnectOptions {
    */
   readonly timeoutMs?: number | undefined
   /**
-   * If true, `connect` resolves even if no node is running, and the client keeps trying to connect. Whenever the client
-   * has no connection, each call waits for one until its `timeoutMs` has passed, and then rejects with
-   * `CANNOT_CONNECT`. The default is false.
+   * If true, `connect` resolves even if no node is running, and the client keeps trying to connect. Whenever a lazy
+   * client is disconnected, a call waits up to `timeoutMs` for a connection before it rejects with `CANNOT_CONNECT`.
+   * The default is false.
    */
   readonly lazy?: boolean | undefined
   /**

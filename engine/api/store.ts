@@ -178,15 +178,15 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
   deleteIf<T = unknown>(key: Key, options: DeleteIfOptions<T>): Promise<ConditionalResult<T>>
 
   /**
-   * Atomically adds `by` (default 1) to the number in `key`, and resolves with the sum in `value`. A key that does not
-   * exist counts as 0.
+   * Atomically adds `by` to the number in `key`, and resolves with the sum in `value`. A key that does not exist counts
+   * as 0.
    *
    * The sum has the same type as the stored value. So if the key holds a bigint, you get a bigint even when `by` is a
    * number. Pass `by` as a bigint in that case, because TypeScript otherwise types the sum as `number`.
    *
-   * @throws `INVALID_VALUE` - the key holds no number (the text `'5'` is none), or the sum is not finite, or two
-   *   integers add up to an unsafe integer. Nothing was changed, and `details.reason` is `not-a-number` or `overflow`.
-   *   Sums of bigints are exact.
+   * @throws `INVALID_VALUE` - the stored value is not a number (for example, the string `'5'`), the sum is not finite,
+   *   or two integers add up to an unsafe integer. Nothing was changed, and `details.reason` is `not-a-number` or
+   *   `overflow`. Sums of bigints are exact.
    *
    * @example
    * ```ts
@@ -228,10 +228,10 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * Runs a transaction, which reads and writes several keys atomically. Pass a function that reads and writes through
    * its argument `tx`. Where you cannot pass a function, describe the transaction as data, in a `TxnRequest`.
    *
-   * All reads of the function show the store at the same moment. When the function returns, Concord applies its writes
-   * together. If a key that it read has changed meanwhile, Concord discards the writes and runs the function again,
-   * until `timeoutMs` has passed. If Concord cannot tell whether the writes were applied, the call rejects without
-   * another run.
+   * The function sees the store as it was at one moment. When the function returns, all its writes are applied
+   * together. If a key that the function has read has changed meanwhile, Concord discards the writes and runs the
+   * function again, until `timeoutMs` has passed. If Concord cannot tell whether the writes were applied, the call
+   * rejects without another run.
    *
    * If keys change while the function runs, the node keeps their old values for it. Those count towards the memory
    * quota, and may take up to `limits.iteratorBytes` for all transactions together. They are lost beyond either limit,
@@ -239,11 +239,12 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * read that needs a lost value rejects, which interrupts the run. Do not catch that error: Concord runs the function
    * again.
    *
-   * A function takes no `requestId`, because Concord cannot store its result. To retry it safely, let it put a key that
-   * marks the work as done, and return early if it finds that key.
+   * You cannot pass a `requestId` with a function, because Concord cannot store the function's result. To make a retry
+   * safe, write a key in the transaction that marks the work as done. Return early if that key already exists.
    *
-   * The function's reads see your earlier writes on this `db`, even those that you have not awaited. But its keys are
-   * unknown until it commits, so your later calls can overtake it. Await it if their order matters.
+   * The function sees your earlier writes on this `db`, even those that you have not awaited. But Concord does not know
+   * in advance which keys the transaction will use, so your later calls can overtake it. If the order matters, await
+   * the transaction first.
    *
    * Transactions normally run concurrently. To avoid repeated conflicts, those that compete for a key run one after the
    * other. If transaction A is changing a key that B has read, B waits in a queue until A has finished, and then runs
@@ -303,8 +304,9 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * Returns another `db` object for the same data, which uses the given options as defaults for every call. For
    * example, `db.with({ token })` makes every call with that access token.
    *
-   * Passing `undefined` for an option keeps the default of `db`. The exception is `token: undefined`, which means "no
-   * token". With access control on, such calls reject with `UNAUTHORIZED`, even if `db` itself has access.
+   * If an option is `undefined`, the new object inherits that default from the original `db`. The only exception is
+   * `token: undefined`, which means "no token". With access control on, the new object's calls then reject with
+   * `UNAUTHORIZED`, even if the original `db` has access.
    *
    * @throws `INVALID_OPTION` - An option is unknown, or has an invalid value.
    */
@@ -326,12 +328,12 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
 
 /**
  * Lists and changes the members of the cluster. A member is either a voter, which takes part in electing the leader and
- * committing writes, or a learner, which only keeps a copy of the data. You can call these methods on any node, which
- * passes changes on to the leader.
+ * committing writes, or a learner, which only keeps a copy of the data. You can call these methods on any node, because
+ * nodes forward changes to the leader.
  *
- * With `storage.postgres`, the members are the processes that are currently running. `members` and `status` then report
- * each process's last heartbeat, which can be up to 5 seconds old. The methods that change the members or the leader
- * reject with `UNSUPPORTED`.
+ * With `storage.postgres`, the members are the processes that are currently running. The results of `members` and
+ * `status` then come from each process's last heartbeat, so they can be up to 5 seconds old. The methods that change
+ * the members or the leader reject with `UNSUPPORTED`.
  */
 export interface Cluster {
   /**
@@ -345,8 +347,8 @@ export interface Cluster {
    */
   status(options?: CallOptions): Promise<MemberStatus[]>
   /**
-   * Adds a running node to the cluster. Resolves with the new member's id once the node has become a member and has
-   * learned of that.
+   * Adds a running node to the cluster. Resolves with the new member's id once that node knows that it has become a
+   * member.
    *
    * The new node must have an empty data directory, must have the same `cluster.name` and the same secret as the
    * cluster, and must be waiting to join a cluster. It does not need to know the cluster's addresses. An empty node
@@ -399,8 +401,8 @@ export interface Cluster {
   /**
    * Hands this node's roles as voter and leader over to other members, so that you can stop the node. `close()` does
    * this automatically. The handover works only with a plugin that manages the cluster's members, such as `autopilot`.
-   * On a client, the call applies to the node that the client is connected to. Afterwards the node still serves calls,
-   * but reports that it is not ready until you restart it.
+   * On a client, the call applies to the node that the client is connected to. After the handover, the node still
+   * serves calls, but its status is "not ready" until the next restart.
    *
    * Resolves with the node's id once the node has neither role. It takes neither role again until its restart.
    *
@@ -420,9 +422,9 @@ export interface Cluster {
    */
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
-   * Prepares the cluster for turning a plugin off. You need this for a plugin that keeps replicated state, or that
-   * every member must run. Otherwise nodes refuse to start without the plugin. The call drops the plugin's indexes.
-   * Repeat it until the result has no field `pending`.
+   * Prepares the cluster for turning a plugin off. You need this if the plugin keeps replicated state, or is required
+   * on every member. Until you have retired such a plugin, nodes refuse to start without it. The call drops the
+   * plugin's indexes. Repeat the call until the result has no field `pending`.
    *
    * The call also deactivates the plugin's replicated code, and drops its cluster-wide settings. All keys that the
    * plugin wrote stay, including its internal ones. Each member then takes a snapshot, so that it no longer has to
@@ -447,20 +449,19 @@ export interface Cluster {
 }
 
 /**
- * Reads this node's own copy of the data synchronously. Use it where you cannot await, for example to check a feature
- * flag in a render loop.
+ * The methods of `db.local` read this node's own copy of the data synchronously. Use them where you cannot await, for
+ * example to check a feature flag in a render loop.
  */
 export interface LocalReads {
   /**
    * Returns the value of `key` synchronously, or `undefined` if the key does not exist. Like `db.get` with
-   * `consistency: 'eventual'`, it reads this node's own copy, which may be out of date. It throws the errors with which
-   * `db.get` rejects.
+   * `consistency: 'eventual'`, it reads this node's own copy, which may be out of date. It throws the same errors as
+   * `db.get`.
    */
   get<T = unknown>(key: Key): T | undefined
   /**
-   * Returns the value of `key` with its revisions and its time to live synchronously, or `undefined` if the key does
-   * not exist. Like `db.getEntry` with `consistency: 'eventual'`, it reads this node's own copy, which may be out of
-   * date. It throws the errors with which `db.getEntry` rejects.
+   * Works like `db.local.get`, but returns the value together with its revisions and its time to live. It reads this
+   * node's own copy, which may be out of date.
    */
   getEntry<T = unknown>(key: Key): Entry<T> | undefined
 }

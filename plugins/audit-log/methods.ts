@@ -244,9 +244,9 @@ export interface AuditMethods {
   /**
    * Checks this node's whole audit log, and reports any entries that were altered, removed, moved or added.
    *
-   * A log whose newest entries were cut off still looks valid. To detect that too, save the `head` of each report,
-   * which has the sequence number (`seq`) and `hash` of the newest entry. Pass it to the next check as the string
-   * `head: 'SEQ:HASH'`. The check then notices if that entry is missing or has changed.
+   * A log whose newest entries were cut off still looks valid. To detect that too, save the `head` of each report. Its
+   * fields `seq` and `hash` identify the newest entry. Pass both of them to the next check in one string, as `head:
+   * 'SEQ:HASH'`. The check then notices if that entry is missing or has changed.
    *
    * Checking a large log takes long, so the default `timeoutMs` of this call is one day.
    *

@@ -67,9 +67,8 @@ export interface RestoreRequest {
    */
   readonly keepTtl?: boolean
   /**
-   * If true, a node with an encryption key accepts an unencrypted backup. Otherwise the call rejects with
-   * `INVALID_ARGUMENT`, because anyone who can write to the backup destination could have forged the file. Default
-   * false.
+   * If true, a node with an encryption key accepts an unencrypted backup. By default such a node refuses the backup
+   * with `INVALID_ARGUMENT`, because anyone who can write to the backup destination could have forged the file.
    */
   readonly allowUnencrypted?: boolean
   /** If true, the call changes nothing, and only reports what would change. Default false. */
@@ -180,8 +179,8 @@ export interface BackupMethods {
   }): Promise<{ readonly name: string }>
   /**
    * Deletes old backups that this cluster has created, and returns their names. It keeps the newest `keepCount`
-   * backups, and also every backup that is younger than `keepDays` days. A number that you leave out comes from the
-   * config. So to keep just the newest three backups, pass `{ keepCount: 3, keepDays: 0 }`.
+   * backups, and also every backup that is younger than `keepDays` days. Both options default to the values in the
+   * config. So to keep just the newest three backups, you must pass both: `{ keepCount: 3, keepDays: 0 }`.
    *
    * Damaged backups do not count towards `keepCount`, and the newest intact backup is always kept.
    *

@@ -36,10 +36,7 @@ export interface CacheDefaults {
    * permission.
    */
   readonly onError?: ((error: ConcordError) => unknown) | undefined
-  /**
-   * Called with the key of each value that is too large to be cached. If this function throws, the error is logged. By
-   * default there is no such function.
-   */
+  /** Called with the key of each value that is too large to be cached. If this function throws, the error is logged. */
   readonly onTooLarge?: ((key: string) => unknown) | undefined
   /**
    * Decides what happens when you call `set` for more values at once than the store can take. By default (false), the
@@ -84,8 +81,9 @@ export interface CacheItemOptions extends CallOptions {
 /** The options of `Cache.set`. */
 export interface CacheSetOptions extends CacheItemOptions {
   /**
-   * Keeps an outdated value out of the cache. Call `cache.lookup` before you load the value, and pass the `ticket` from
-   * its result here. `set` then stores nothing if one of these has happened since the lookup:
+   * Keeps your value out of the cache if the item was changed or invalidated while you were loading the value. Call
+   * `cache.lookup` before you load, and pass the `ticket` from its result here. `set` then stores nothing if one of
+   * these has happened since the lookup:
    *
    * - The key got a newer value.
    * - The key, one of the item's `tags`, or the whole cache was invalidated.
@@ -141,9 +139,9 @@ export interface Cache<V = unknown> {
    */
   set(key: string, value: V & Value, options?: CacheSetOptions): Promise<boolean>
   /**
-   * Resolves with the cached value. After a miss, it calls `load`, caches the result, and resolves with it. The result
-   * is not cached if it is undefined, or if the item was invalidated while `load` was running. `V` is the cache's value
-   * type, and `T` is the type that `load` returns.
+   * Resolves with the cached value. After a miss, it calls `load`, and caches and returns the result. The result is not
+   * cached if it is undefined, or if the item was invalidated while `load` was running. `V` is the cache's value type,
+   * and `T` is the type that `load` returns.
    *
    * Concurrent calls on the same `db` object share one call of `load` if they use the same key, tags and access token.
    * If that `load` fails, they all reject with its error. Separate processes each call their own `load`.
@@ -156,8 +154,8 @@ export interface Cache<V = unknown> {
     options?: CacheItemOptions & CacheReadOptions,
   ): Promise<unknown extends V ? T : V | Extract<T, undefined>>
   /**
-   * Reads a cached value, for code that fills the cache itself instead of using `getOrSet`. The result has the `value`,
-   * and a `ticket`: a string that records when you looked.
+   * Reads a cached value. Use it if you fill the cache with `cache.set` instead of `getOrSet`. The result has the
+   * `value`, and a `ticket` to pass to `cache.set`. The ticket records when you looked.
    *
    * After a miss, load the value from its source, and pass the ticket to `cache.set` as an option. If the item was
    * invalidated while you were loading, `set` stores nothing, because your value may be outdated.
@@ -175,8 +173,8 @@ export interface Cache<V = unknown> {
   /** Deletes all items of the cache. The call takes the same time however many items there are. */
   clear(options?: CallOptions): Promise<void>
   /**
-   * Lists the keys that have a cached value, without transferring the values. With `prefix`, it lists only the keys
-   * that start with it. The list is not a snapshot, so it may or may not reflect changes that are made during the call.
+   * Lists the keys that have a cached value, without transferring the values. Pass `prefix` to list only the keys with
+   * that prefix. The list is not a snapshot, so it may or may not reflect changes that are made during the call.
    */
   keys(options?: CallOptions & Partial<Record<'prefix', string>>): Promise<string[]>
 }

@@ -36,10 +36,7 @@ export interface ThresholdOptions {
 
 /** The options for compressing one value with `compress`. */
 export interface CompressOptions extends MethodOptions, ThresholdOptions {
-  /**
-   * If true, the value is compressed even if it is smaller than `threshold`, the size below which values are normally
-   * left uncompressed. Default false.
-   */
+  /** If true, the value is compressed even if it is smaller than `threshold`. Default false. */
   readonly force?: boolean | undefined
 }
 
@@ -100,8 +97,8 @@ export interface CompressionService {
    */
   shouldCompress(value: unknown, options?: ThresholdOptions): boolean
   /**
-   * Reports how much smaller compression would make a value. It also measures values that are too small for a write to
-   * compress them. It can reject with the same errors as `compress`.
+   * Reports how much space compressing a value would save, even if the value is smaller than the plugin's `threshold`.
+   * It can reject with the same errors as `compress`.
    */
   stats(value: unknown, options?: MethodOptions): Promise<CompressionStats>
   /** Returns the compression options of this node, with all defaults filled in. */

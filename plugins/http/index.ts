@@ -22,8 +22,8 @@ export interface HttpService {
   /**
    * A request handler with which you can serve Concord's HTTP API from your own server. If `http` is
    * `db.plugin('http')`, use it as `createServer(http.handler)` or `app.use(http.handler)`. The routes keep their usual
-   * paths, such as `/api/v1/…` and `/livez`. Without the plugin `auth`, it answers 403 to other machines, except for the
-   * health probes and the metrics.
+   * paths, such as `/api/v1/…` and `/livez`. Without the plugin `auth`, other machines can reach only the health probes
+   * and the metrics, and get 403 on other routes.
    */
   readonly handler: (request: IncomingMessage, response: ServerResponse) => void
   /**

@@ -21,7 +21,7 @@ import type { Selection } from './selection.ts'
 
 /** The options that a query accepts in addition to the fields that select its keys. */
 export interface QueryOptions extends CallOptions {
-  /** How up to date the data that the query reads must be. Default: the store's default for reads. */
+  /** How up to date the query's result must be. Default: the store's default for reads. */
   readonly consistency?: Consistency | undefined
 }
 
@@ -47,8 +47,8 @@ export interface Query<T = unknown> extends Selection<T> {
    */
   readonly after?: Key | undefined
   /**
-   * Set this to false if you need only the keys. Each entry's `value` is then undefined. A query that sorts by a field
-   * still collects the values, so its limit of 32 MiB includes them. Default true.
+   * Set this to false if you need only the keys. Each entry's `value` is then undefined. If you sort by a field, the
+   * values still count towards the 32 MiB described under `order`. Default true.
    */
   readonly values?: boolean | undefined
 }
@@ -84,8 +84,8 @@ interface WithoutValues {
 }
 
 /**
- * The entries that a query finds, which you read with `for await`. If you declare it with `await using`, the query is
- * stopped at the end of the block.
+ * An iterator over the entries that a query finds. Read it with `for await`. If you declare it with `await using`, the
+ * query is stopped at the end of the block.
  */
 export interface Found<T = unknown> extends AsyncIterableIterator<Entry<T>>, AsyncDisposable {
   /**
@@ -137,9 +137,10 @@ export interface QueryMethods {
    */
   explain<T = unknown>(query?: Query<T> & QueryOptions): Promise<Explanation>
   /**
-   * Deletes the keys that match the selection. The call first finds the keys with a linearizable read, which sees every
-   * completed write. A key that someone changes after that read is deleted too, unless its new value does not match
-   * `where`. Your own later writes under the selection's prefix wait for the call, so they are not deleted.
+   * Deletes the keys that match the selection. The call first finds the keys with a read that sees every completed
+   * write. If someone then changes one of these keys, the key is deleted as long as its new value matches the
+   * selection. But if you write a matching key through the same `db` after making this call, your write waits for the
+   * deletion, so the key stays.
    *
    * The keys are deleted in batches of at most `limits.batch` keys (an option in the config). Each batch is atomic, but
    * the call as a whole is not. `timeoutMs` is the time limit for all batches together.

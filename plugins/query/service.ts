@@ -24,7 +24,7 @@ import type { Selection } from './selection.ts'
 
 /** The options that the methods of `db.plugin('query')` accept in addition to their selection. */
 export interface ListOptions extends CallOptions {
-  /** How up to date the data that the call reads must be. Default: the store's default for reads. */
+  /** How up to date the result must be. Default: the store's default for reads. */
   readonly consistency?: Consistency | undefined
 }
 

@@ -13,8 +13,8 @@ import { didYouMean } from '../../core/base/hints.ts'
 /** The second argument of `open`. These options apply only to one start of the node, so a config cannot contain them. */
 export interface StartAct {
   /**
-   * Lets the node carry on after a power failure, or if a plugin fails while the node replays its log. Acknowledged
-   * writes may then be lost, so pass it for one start only. Default false. It has an effect in only these two
+   * Lets the node carry on even if acknowledged writes may be lost. Pass it for one start only, when a power failure or
+   * a failing plugin keeps the node from recovering normally. Default false. It has an effect in only these two
    * situations:
    *
    * - The power failed while `storage.fsync` was not `always`, so the node may have lost acknowledged writes. Normally

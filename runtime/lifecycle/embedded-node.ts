@@ -37,8 +37,8 @@ export interface ConcordEvents extends Omit<NodeEvents, 'started'> {
   /** Emitted when the node becomes ready for the first time, that is, when `status().ready` becomes true. */
   ready: { readonly revision: number }
   /**
-   * Emitted when the node has failed and is restarting, so that you lose the locks that you held. You keep using the
-   * same `db`. Calls wait for the restarted node, and reject with `NOT_READY` if their `timeoutMs` passes first.
+   * Emitted when the node has failed and is restarting, in which case you lose your locks. You keep using the same
+   * `db`. Calls wait for the restarted node, and reject with `NOT_READY` if their `timeoutMs` passes first.
    *
    * `reason` says why the node restarts:
    *

@@ -13,7 +13,7 @@ const INTRODUCTION = `# The store's methods
 
 This page lists the methods of the store, with their options, defaults, bounds and errors. It is an excerpt of the docstrings. Your editor shows them in full, with examples and with the meaning of each field of a result.
 
-\`db\` stands for the store that \`open()\`, \`connect()\` or \`db.with()\` returns. The methods that begin with \`db.plugin(name)\` work only in the process and on the thread that runs [the node](#the-node).
+\`db\` stands for the store that \`open()\`, \`connect()\` or \`db.with()\` returns. The methods that begin with \`db.plugin(name)\` work only on the thread that runs [the node](#the-node), and so never in another process.
 
 In a signature, \`options?: { ttl? } & WriteOptions\` means that you may pass one object with \`ttl\` and the [WriteOptions](#writeoptions). Durations such as \`ttl\` and \`window\` are in seconds. A duration in another unit has that unit in its name, such as \`timeoutMs\`.
 

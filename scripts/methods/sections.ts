@@ -46,7 +46,7 @@ const INTERFACES = [
     type: 'LocalReads',
     title: 'Local reads',
     receiver: 'db.local',
-    note: 'These methods need a node that runs on the calling thread, so they are not available on a store from `connect()`, or with `shared` or `thread`.',
+    note: 'They need a node on the calling thread, so they are not available if you use `connect()`, `shared` or `thread`.',
   },
   { type: 'Cluster', title: 'The cluster', receiver: 'db.cluster' },
 ]

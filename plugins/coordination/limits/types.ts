@@ -11,8 +11,8 @@ import type { CallOptions, WriteOptions } from '../../../engine/plugin.ts'
  * How a rate limit counts calls.
  *
  * - `fixed-window`: the first call starts a window. When the window is over, the count starts again from zero.
- * - `sliding-window`: each call counts for one window after it was made, or slightly longer, so no period of that
- *   length contains more than the limit.
+ * - `sliding-window`: each call stays in the count for `window` seconds, or slightly longer. So the limit holds for
+ *   every period of `window` seconds.
  * - `token-bucket`: a burst can use the whole limit at once. The used units then come back evenly, at a rate of `limit`
  *   per window.
  */
@@ -62,8 +62,9 @@ export interface LimitOptions extends WriteOptions {
    */
   readonly whenFull?: LimitWhenFull | undefined
   /**
-   * Lets frequent calls share one write to the store. With `reserve: 100`, one write takes up to 100 units. For up to a
-   * second, this process then answers later calls from the spare units. The range is 1 to 1,000,000. Default 1.
+   * Lets frequent calls share one write to the store. With `reserve: 100`, one call reserves as many as 100 units. For
+   * up to 1 second, later calls in this process use those units without writing. The range is 1 to 1,000,000. Default
+   * 1.
    *
    * Reserving lets more than `limit` through only if a restore or a PostgreSQL failover undoes the write that reserved
    * the units. Two processes can then spend the same units. Reserving may also let less through, because reserved
@@ -282,8 +283,8 @@ export interface LimitMethods {
     /**
      * Changes or reads a counter in one atomic step, without enforcing a limit. Use it with a rate-limiting library
      * that only needs a place to count, and makes the decisions itself. If there is no memory left for a new counter,
-     * nothing is counted. The mode `set` then always throws. In the other modes, `plugins.coordination.limitsWhenFull`
-     * decides:
+     * nothing is counted. If you passed `mode: 'set'`, the call then throws. With any other `mode`,
+     * `plugins.coordination.limitsWhenFull` decides what the call does:
      *
      * - `error` (the default): it throws `MEMORY_FULL`.
      * - `allow`: it resolves with `ok: true`.

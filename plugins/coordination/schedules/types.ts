@@ -32,7 +32,7 @@ export interface ScheduleOptions extends CallOptions {
   readonly retries?: number | undefined
   /**
    * The pause before the first retry, in ms, from 0 to 3,600,000. The pause doubles with each further retry, up to five
-   * minutes. If you set more than five minutes, every pause has the length that you set. Default 1000.
+   * minutes. If you set more than 5 minutes, every pause has the length that you set. Default 1000.
    */
   readonly retryDelayMs?: number | undefined
   /**
@@ -217,8 +217,8 @@ export interface ScheduleMethods {
    * @param name the name of the schedule, 1 to 512 bytes of UTF-8.
    * @param cron a cron expression with five fields, such as `0 3 * * *`, or with six fields, of which the first is the
    *   seconds. You can also write `@hourly`, `@daily` and the like. Times are in UTC unless you set `timeZone`.
-   * @throws `INVALID_ARGUMENT` - `name`, `cron` or `job` is invalid, or your application has stored a value of its own
-   *   in a key that the schedule needs below `schedules/NAME/`.
+   * @throws `INVALID_ARGUMENT` - `name`, `cron` or `job` is invalid, or your application's data occupies one of the
+   *   schedule's keys under `schedules/NAME/`.
    * @throws `INVALID_OPTION`, `INVALID_TTL` - an option is invalid, such as an unknown `timeZone`.
    *
    * @example

@@ -119,8 +119,8 @@ export interface RevertOptions extends WriteOptions {
   /** The key, which need not exist any more. The caller needs the permissions `read` and `write` on it. */
   readonly key: Key
   /**
-   * The revision whose value you want to bring back. Pass the `revision` of a change of the type `put` or `touch`, or
-   * pass `earliest.revision`.
+   * The revision whose value you want to bring back. Take it from the result of `db.history`: either from a `put` or
+   * `touch` in `changes`, or from `earliest`, the oldest value that is still known.
    */
   readonly revision: Revision
   /**
@@ -132,9 +132,9 @@ export interface RevertOptions extends WriteOptions {
   /**
    * The seconds until the key expires, greater than 0. The default depends on the value that you bring back:
    *
-   * - A value from the `changes` of `db.history` gets the TTL that it had then, counted from now.
-   * - For the value in the history's field `earliest`, no TTL was recorded. If the key has not changed since that
-   * revision, it keeps its current TTL. Otherwise it does not expire.
+   * - If the value is from `changes` in the result of `db.history`, its original TTL starts again now.
+   * - If the value is from `earliest`, its TTL is unknown. The key then does not expire, except that a key which has
+   *   not changed since `revision` keeps its current TTL.
    */
   readonly ttl?: number | undefined
 }
@@ -184,8 +184,8 @@ export interface RevertMethod {
 /** The argument of `db.compactHistory`. */
 export interface CompactOptions extends CallOptions {
   /**
-   * Deletes the changes up to and including this revision, together with the values that they replaced. If you leave
-   * the field out, the current revision is used. An explicit `revision: undefined` is refused.
+   * Deletes the changes up to and including this revision, and the old values from before those changes. The default is
+   * the current revision. An explicit `revision: undefined` is refused.
    */
   readonly revision?: Revision
 }
@@ -193,9 +193,8 @@ export interface CompactOptions extends CallOptions {
 /** `db.compactHistory`. */
 export interface CompactHistoryMethod {
   /**
-   * Deletes the history of all keys up to `revision` (by default, the whole history), on every member of the cluster.
-   * It even deletes the old versions that the plugin's option `keep` tells it to retain. Current values stay, and
-   * watches that are up to date continue.
+   * Deletes the history of all keys, on every member of the cluster. This includes the old versions that the plugin's
+   * option `keep` normally retains. Current values stay, and watches that are up to date continue.
    *
    * The call resolves when every reachable member has deleted its history. The others do so when they catch up. It is
    * safe to repeat the call. The caller needs the permission `admin`.

@@ -39,18 +39,18 @@ export interface MirrorOptions<T = unknown> extends CallOptions {
    */
   readonly stripPrefix?: boolean | undefined
   /**
-   * A schema that validates each value, such as one from zod. If the schema refuses a value, the key keeps its last
-   * valid value in the mirror, if it had one. The mirror holds the schema's output. To go without a schema, leave the
+   * A schema, such as one from zod, that validates each value. If the schema refuses a value, the mirror keeps the
+   * key's last valid value, if there is one. The mirror holds the schema's output. To go without a schema, leave the
    * option out: `undefined` is refused.
    */
   readonly schema?: StandardSchema<T>
   /**
    * Whether the mirror itself removes a key when the key's TTL runs out, by the clock of this process. Default true, so
    * keys expire even while the node is unreachable. With false, a key is removed only when the cluster reports its
-   * expiry, so all keys stay during an outage. Afterwards, an expired key stays up to 10 more seconds (never longer
-   * than its TTL), so that its owner can write it again. Choose false for keys that are renewed regularly.
-   * If the mirror has to reload, it cannot tell expired keys from deleted ones, so a deleted key with a TTL of up to a
-   * minute stays as well.
+   * expiry, so all keys stay during an outage. When the outage ends, your application has 10 seconds (or the key's TTL,
+   * if that is shorter) to write an expired key again before the mirror removes it. Choose false for keys that are
+   * renewed regularly. If the mirror has to reload, it cannot tell expired keys from deleted ones, so a deleted key
+   * with a TTL of up to a minute stays as well.
    */
   readonly localExpiry?: boolean | undefined
   /**
@@ -91,9 +91,7 @@ export interface MirrorChange<T = unknown> {
   readonly previous: T | undefined
 }
 
-/**
- * The events of a mirror, which is the local copy of keys that `db.mirror` keeps up to date. Listen with `mirror.on`.
- */
+/** The events of a mirror (see `db.mirror`). Listen with `mirror.on`. */
 export interface MirrorEvents<T = unknown> {
   /**
    * Values have changed, and the mirror already holds the new ones. All changes of a transaction arrive in one event.
@@ -118,10 +116,9 @@ export interface MirrorEvents<T = unknown> {
 }
 
 /**
- * A read-only map, as `db.mirror` returns it. It holds a local copy of all keys that start with a given prefix, and of
- * their values. Concord keeps the copy up to date. Reads are synchronous and never throw. An open mirror keeps the
- * process alive. Do not change the values. Objects and arrays in them are frozen, but dates, maps, sets and byte arrays
- * cannot be frozen.
+ * The read-only map that `db.mirror` returns and keeps up to date. Reading it is synchronous and never throws. An open
+ * mirror keeps the process alive. Do not change the values. Objects and arrays in them are frozen, but dates, maps,
+ * sets and byte arrays cannot be frozen.
  *
  * The order of the keys is unspecified.
  */
@@ -141,7 +138,7 @@ export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposabl
   /** The keys whose current values the schema refuses, including those found while loading. */
   readonly invalid: ReadonlyMap<Key, readonly SchemaIssue[]>
   /**
-   * The error because of which the mirror gets no changes, or undefined if there is none. The mirror keeps its content.
+   * The error that keeps the mirror from updating, or undefined if there is none. The mirror keeps its content.
    *
    * The error's `code` says what happened:
    *
@@ -181,7 +178,7 @@ export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposabl
 /** `db.mirror`. */
 export interface MirrorMethod {
   /**
-   * Loads the keys with a prefix into a map in this process, which you can read synchronously. Concord keeps the map up
+   * Copies all keys that start with `prefix` into a local map that you can read synchronously. Concord keeps the map up
    * to date, and catches up after outages, restarts and restores of a backup.
    *
    * The call resolves when the keys are loaded. If the mirror later fails for good, it stops updating, and its field
@@ -189,7 +186,7 @@ export interface MirrorMethod {
    * values.
    *
    * @throws `INVALID_OPTION` - `prefix` is missing, or an option is invalid.
-   * @throws `BATCH_TOO_LARGE` - the keys exceed `maxKeys` (default 100,000) or `maxBytes` (default 64 MiB).
+   * @throws `BATCH_TOO_LARGE` - the keys exceed `maxKeys` or `maxBytes`.
    * @throws `TIMEOUT`, `NO_LEADER` - the keys were not loaded in time. See the options `timeoutMs` and `consistency`.
    * @throws `OVERLOADED` - the caller has too many open watches on the node (see `db.watch`). Each mirror counts as one
    *   watch.
