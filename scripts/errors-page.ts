@@ -19,9 +19,9 @@ A \`ConcordError\` has these fields:
 | \`retryable\` | Whether you can safely make the same call again. That is safe if nothing was applied, or if the call has a \`requestId\`, which keeps it from being applied twice. |
 | \`details\` | Facts for your program to read, such as which field was invalid and what was expected. They never include a stored value or a secret. |
 
-The tables below show whether you can usually retry. The usual outcome is \`not-applied\`, unless the row says otherwise. A particular
-error can differ, so **let your code decide by the fields of the error itself**. For example, \`TIMEOUT\` usually has the outcome \`unknown\`, but a read that timed out is
-\`not-applied\`. And if an operation of a plugin fails after it has already written something, the outcome is \`unknown\`.
+The tables below give the typical case for each code: whether you can retry, and the outcome if it is \`unknown\`. An actual error can
+differ from its row, so **check the error's own \`retryable\` and \`outcome\`**. For example, \`TIMEOUT\` is listed as \`unknown\`, but its outcome
+is \`not-applied\` for a read. And if a plugin's operation fails after it has written something, the outcome is \`unknown\`.
 `
 
 const TABLE_HEAD = '| code | meaning | retry |\n|---|---|---|\n'

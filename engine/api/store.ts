@@ -83,8 +83,8 @@ export interface StoreDefaults {
   /** The access token that each call presents when access control (the plugin `auth`) is on. */
   readonly token?: string | undefined
   /**
-   * Applies each write only while the guard's key, such as a lock, still exists. This guard does not replace other
-   * guards. A write must also pass its own `guard`, and the guards from earlier calls of `with`, up to 16 in all.
+   * Applies each write only while the guard's key, such as a lock, still exists. The write's own `guard` must hold too,
+   * as must any guards from earlier calls of `with`. A write can have up to 16 guards.
    *
    * Reads ignore the guard. Calls that change the cluster as a whole, such as a restore, are refused on a store with a
    * guard.
@@ -115,8 +115,8 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
   put(key: Key, value: Value, options?: PutOptions): Promise<PutResult>
 
   /**
-   * Reads the value of `key`, and resolves with a fresh copy of it. Resolves with `undefined` if the key does not exist
-   * or has expired.
+   * Reads the value of `key`, and resolves with a copy of it. Resolves with `undefined` if the key does not exist or
+   * has expired.
    *
    * @example
    * ```ts
@@ -229,7 +229,7 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * its argument `tx`. Where you cannot pass a function, describe the transaction as data, in a `TxnRequest`.
    *
    * The function sees the store as it was at one moment. When the function returns, all its writes are applied
-   * together. If a key that the function has read has changed meanwhile, Concord discards the writes and runs the
+   * together. If someone has meanwhile changed a key that the function read, Concord discards the writes and runs the
    * function again, until `timeoutMs` has passed. If Concord cannot tell whether the writes were applied, the call
    * rejects without another run.
    *
@@ -240,11 +240,11 @@ export interface Store extends StoreOperations, Omit<FallbackMethods, keyof Stor
    * again.
    *
    * You cannot pass a `requestId` with a function, because Concord cannot store the function's result. To make a retry
-   * safe, write a key in the transaction that marks the work as done. Return early if that key already exists.
+   * safe, have the function write a key that marks the work as done. Return early if that key already exists.
    *
-   * The function sees your earlier writes on this `db`, even those that you have not awaited. But Concord does not know
-   * in advance which keys the transaction will use, so your later calls can overtake it. If the order matters, await
-   * the transaction first.
+   * The function sees your earlier writes on this `db`, even those that you have not awaited. But your later calls can
+   * overtake it, because Concord cannot know in advance which calls should wait. If the order matters, await the
+   * transaction first.
    *
    * Transactions normally run concurrently. To avoid repeated conflicts, those that compete for a key run one after the
    * other. If transaction A is changing a key that B has read, B waits in a queue until A has finished, and then runs
@@ -399,10 +399,10 @@ export interface Cluster {
    */
   transferLeadership(to?: string, options?: CallOptions): Promise<{ readonly leader: string | null }>
   /**
-   * Hands this node's roles as voter and leader over to other members, so that you can stop the node. `close()` does
-   * this automatically. The handover works only with a plugin that manages the cluster's members, such as `autopilot`.
-   * On a client, the call applies to the node that the client is connected to. After the handover, the node still
-   * serves calls, but its status is "not ready" until the next restart.
+   * Hands over this node's roles as voter and leader, so that you can stop the node. This needs a plugin that manages
+   * the cluster's members, such as `autopilot`. With such a plugin, `close()` also does the handover. On a client, the
+   * call applies to the node that the client is connected to. After the handover, the node still serves calls, but its
+   * status is "not ready" until the next restart.
    *
    * Resolves with the node's id once the node has neither role. It takes neither role again until its restart.
    *
@@ -422,9 +422,9 @@ export interface Cluster {
    */
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
-   * Prepares the cluster for turning a plugin off. You need this if the plugin keeps replicated state, or is required
-   * on every member. Until you have retired such a plugin, nodes refuse to start without it. The call drops the
-   * plugin's indexes. Repeat the call until the result has no field `pending`.
+   * Prepares the cluster for turning a plugin off. If a plugin keeps replicated state or declares `everyMember`, nodes
+   * need it to start until you retire it. Retiring also drops any indexes that the plugin has defined. Repeat the call
+   * until the result has no field `pending`.
    *
    * The call also deactivates the plugin's replicated code, and drops its cluster-wide settings. All keys that the
    * plugin wrote stay, including its internal ones. Each member then takes a snapshot, so that it no longer has to

@@ -244,9 +244,9 @@ export interface AuditMethods {
   /**
    * Checks this node's whole audit log, and reports any entries that were altered, removed, moved or added.
    *
-   * A log whose newest entries were cut off still looks valid. To detect that too, save the `head` of each report. Its
-   * fields `seq` and `hash` identify the newest entry. Pass both of them to the next check in one string, as `head:
-   * 'SEQ:HASH'`. The check then notices if that entry is missing or has changed.
+   * A log whose newest entries were cut off still looks valid. To detect such a cut, save the report's `head`, which
+   * identifies the newest entry. Pass `head.seq` and `head.hash` to the next check as `head: 'SEQ:HASH'`. The check
+   * then notices if that entry is missing or has changed.
    *
    * Checking a large log takes long, so the default `timeoutMs` of this call is one day.
    *
@@ -262,8 +262,8 @@ export interface AuditMethods {
    */
   rotate(options?: CallOptions): Promise<{ readonly file: string | null }>
   /**
-   * Removes the log files that are older than the plugin's option `retentionDays`. If the log is larger than the option
-   * `maxBytes`, it also removes the oldest files. It returns the names of the removed files.
+   * Removes log files, and returns their names. The call removes files that are more than `retentionDays` days old, and
+   * then the oldest files if the log exceeds `maxBytes`. Both are options of the plugin.
    *
    * @throws `NOT_READY` - the log cannot be written.
    */

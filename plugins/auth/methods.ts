@@ -101,8 +101,8 @@ export interface RoleMethods {
 /** Says which token a call applies to. */
 export interface OfToken {
   /**
-   * The id of the token, as `db.tokens.list` returns it. You can also pass the token's secret string, as long as it is
-   * valid. The token's name is not accepted.
+   * The id of the token, as `db.tokens.list` returns it. For a valid token, you can also pass the secret string. The
+   * token's name is not accepted.
    */
   readonly id: string
 }
@@ -116,8 +116,8 @@ export interface OfRole {
 /** The option that overrides the protection against locking yourself out. */
 export interface Forced {
   /**
-   * If true, the change is made even if it leaves no permanent (non-expiring) token with the permission `admin`. By
-   * default, such a change is refused with `CHANGE_REFUSED`.
+   * Allows the call even if the store would lose its last non-expiring token with the permission `admin`. By default,
+   * such a call fails with `CHANGE_REFUSED`.
    */
   readonly force?: boolean | undefined
 }
@@ -140,8 +140,8 @@ export interface AuthMethods {
   /** Manages roles, which are named sets of permissions that you can assign to tokens. */
   readonly roles: RoleMethods
   /**
-   * Checks whether the token that makes this call has a permission. If it does, the result also says which role or
-   * grant gives it the permission. Any valid token may call this method.
+   * Checks whether your token has the given permission. If so, the result also names the role or grant that provides
+   * the permission. Any valid token may call this method.
    */
   canI(question: Question & CallOptions): Promise<Decision>
 }

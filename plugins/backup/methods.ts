@@ -61,8 +61,8 @@ export interface RestoreRequest {
    */
   readonly withAuth?: boolean
   /**
-   * If true, each key gets the TTL that it had left when the backup was made. By default, the age of the backup is
-   * subtracted. For example, if a key had 3 hours left and the backup is 2 hours old, the key is restored with 1 hour
+   * If true, each key gets the TTL that it had left when the backup was made. By default, that TTL is reduced by the
+   * backup's age. For example, if a key had 3 hours left and the backup is 2 hours old, the key is restored with 1 hour
    * by default, and with 3 hours if you set this option.
    */
   readonly keepTtl?: boolean

@@ -44,8 +44,7 @@ declare module '../../engine/private-interfaces/fallback-methods.ts' {
   interface FallbackMethods {
     /**
      * Returns the cache with this name, which all processes of the store share. The name may have 1 to 64 characters,
-     * and `T` is the type of the cached values. This method does not contact the store. Only the methods of the
-     * returned cache do.
+     * and `T` is the type of the cached values. This method does not contact the store.
      */
     cache<T = unknown>(name: string, defaults?: CacheDefaults): Cache<T>
     caches: CacheOperations

@@ -24,9 +24,8 @@ export interface CacheDefaults {
    */
   readonly ttl?: number | null | undefined
   /**
-   * Set this function to let your application carry on without the cache while the store is unreachable or full. Cache
-   * calls then pass such errors to the function instead of rejecting. If the function throws, its error is logged.
-   * During the outage:
+   * If the store is unreachable or full, cache calls pass the error to this function instead of rejecting. Your
+   * application can then carry on without the cache. If the function throws, its error is logged. During the outage:
    *
    * - Reads miss, `keys` returns an empty list, and `set` and `delete` return false.
    * - If a call such as `delete` cannot remove an item, Concord removes it later.
@@ -39,8 +38,8 @@ export interface CacheDefaults {
   /** Called with the key of each value that is too large to be cached. If this function throws, the error is logged. */
   readonly onTooLarge?: ((key: string) => unknown) | undefined
   /**
-   * Decides what happens when you call `set` for more values at once than the store can take. By default (false), the
-   * excess values are not cached. If true, those calls wait in a queue.
+   * If true, calls of `set` wait in a queue when there are too many at once. By default, the excess values are not
+   * cached.
    *
    * The queue of one store holds up to 256 MiB, or an eighth of the heap limit if that is less. Later writes to the
    * same cache wait behind the queued calls. The timeout of a call starts only when it leaves the queue.
@@ -154,8 +153,8 @@ export interface Cache<V = unknown> {
     options?: CacheItemOptions & CacheReadOptions,
   ): Promise<unknown extends V ? T : V | Extract<T, undefined>>
   /**
-   * Reads a cached value. Use it if you fill the cache with `cache.set` instead of `getOrSet`. The result has the
-   * `value`, and a `ticket` to pass to `cache.set`. The ticket records when you looked.
+   * Reads a cached value, and also returns a `ticket`. If you fill the cache yourself, pass the ticket to `cache.set`,
+   * which then skips the write if the item has changed since the lookup.
    *
    * After a miss, load the value from its source, and pass the ticket to `cache.set` as an option. If the item was
    * invalidated while you were loading, `set` stores nothing, because your value may be outdated.

@@ -17,8 +17,8 @@ import type { ThreadLimiter } from './threads.ts'
  */
 export interface MethodOptions {
   /**
-   * The compression algorithm. If you choose a different algorithm than the config does and give no `level`, the
-   * algorithm's own default level is used instead of the level in the config.
+   * The compression algorithm. If it differs from the one in the config, `level` defaults to this algorithm's standard
+   * level.
    */
   readonly algorithm?: Compression | undefined
   /** The compression level: 1 to 22 for zstd, 0 to 9 for gzip and zlib, or 0 to 11 for brotli. */

@@ -20,16 +20,15 @@ export interface HttpService {
    */
   readonly docsUrl: string | undefined
   /**
-   * A request handler with which you can serve Concord's HTTP API from your own server. If `http` is
-   * `db.plugin('http')`, use it as `createServer(http.handler)` or `app.use(http.handler)`. The routes keep their usual
-   * paths, such as `/api/v1/…` and `/livez`. Without the plugin `auth`, other machines can reach only the health probes
-   * and the metrics, and get 403 on other routes.
+   * A request handler with which you can serve Concord's HTTP API from your own server. Pass it to `createServer()` or
+   * `app.use()`. The routes keep their usual paths, such as `/api/v1/…` and `/livez`. Without the plugin `auth`, other
+   * machines can reach only the health probes and the metrics, and get 403 on other routes.
    */
   readonly handler: (request: IncomingMessage, response: ServerResponse) => void
   /**
    * A listener for the `upgrade` event of your own HTTP server. If you serve the API through `handler`, add this
-   * listener too, so that clients can reach the node with `connect()`. If `http` is `db.plugin('http')`, write
-   * `server.on('upgrade', http.upgrade)`.
+   * listener too, so that clients can reach the node with `connect()`. Write
+   * `server.on('upgrade', db.plugin('http').upgrade)`.
    *
    * Some clients, such as `curl --http2`, offer an upgrade to HTTP/2 with every request. If your server has no other
    * `upgrade` listener, Concord passes these requests on to your server, but may close the connection afterwards. To

@@ -27,8 +27,8 @@ export interface OtelService {
   /** Returns true if an OpenTelemetry tracer provider is registered. Without one, no spans are recorded. */
   enabled(): boolean
   /**
-   * Runs `work` inside a new span, and returns its result. The span ends when `work` returns or, if it returns a
-   * promise, when that promise settles. If `work` fails, the error is recorded on the span and then thrown to you.
+   * Runs `work` inside a new span, and returns what `work` returns. The span then ends, or stays open until a returned
+   * promise settles. If `work` fails, the error is recorded on the span and then thrown to you.
    */
   withSpan<R>(name: string, work: () => R): R
   withSpan<R>(name: string, attributes: SpanAttributes, work: () => R): R

@@ -29,8 +29,8 @@ export interface QueryOptions extends CallOptions {
 export interface Query<T = unknown> extends Selection<T> {
   /**
    * How the matches are sorted. The default, `ascending`, sorts by key and can stream any number of matches. For any
-   * other order, including `descending`, the node collects the first `offset + limit` matches in memory. The query fails
-   * with `BATCH_TOO_LARGE` if they take more than 32 MiB.
+   * other order, including `descending`, the node holds the requested matches in memory, including any that `offset`
+   * skips. Above 32 MiB, the query fails with `BATCH_TOO_LARGE`.
    */
   readonly order?: Order | undefined
   /** The maximum number of matches to return, which may be 0. Default: no limit. */
@@ -47,8 +47,8 @@ export interface Query<T = unknown> extends Selection<T> {
    */
   readonly after?: Key | undefined
   /**
-   * Set this to false if you need only the keys. Each entry's `value` is then undefined. If you sort by a field, the
-   * values still count towards the 32 MiB described under `order`. Default true.
+   * Set this to false if you need only the keys. Each entry's `value` is then undefined. Sorting by a field still needs
+   * the values, so they count towards the 32 MiB limit for sorting. Default true.
    */
   readonly values?: boolean | undefined
 }
@@ -58,10 +58,9 @@ export interface DeleteSelection<T = unknown> extends Selection<T> {
   /**
    * Allows a selection that could delete every key. To prevent accidents, you must pass `all: true` in these cases:
    *
-   * - The selection does not restrict the names of the keys, such as `{}`, `{ glob: '*' }`, or only a condition on
-   *   values (`where`).
-   * - The regular expression in `pattern` matches every key.
-   * - `pattern` looks like a glob that was passed by mistake, such as `tmp/*`.
+   * - The selection accepts every key name. Examples are `{}`, `{ glob: '*' }` and `{ where }`.
+   * - The selection's regular expression matches every key.
+   * - `pattern`, which takes a regular expression, looks like a glob such as `tmp/*`.
    *
    * If you select keys only by `prefix`, `suffix`, `contains` or `range`, there is nothing to confirm, and `all: true`
    * is refused.
@@ -137,10 +136,9 @@ export interface QueryMethods {
    */
   explain<T = unknown>(query?: Query<T> & QueryOptions): Promise<Explanation>
   /**
-   * Deletes the keys that match the selection. The call first finds the keys with a read that sees every completed
-   * write. If someone then changes one of these keys, the key is deleted as long as its new value matches the
-   * selection. But if you write a matching key through the same `db` after making this call, your write waits for the
-   * deletion, so the key stays.
+   * Deletes the keys that match the selection. The call first finds the keys in up-to-date data, and then deletes them.
+   * A key that someone changes in between is deleted only if it still matches. If you write a matching key through the
+   * same `db` after this call, your write is applied after the deletion.
    *
    * The keys are deleted in batches of at most `limits.batch` keys (an option in the config). Each batch is atomic, but
    * the call as a whole is not. `timeoutMs` is the time limit for all batches together.

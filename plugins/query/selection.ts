@@ -36,8 +36,9 @@ export interface Selection<T = unknown> {
   /**
    * Matches keys in which this regular expression is found, at any position.
    *
-   * - A string must use the RE2 syntax, which runs in linear time, and needs the package `re2js`. It can have at most
-   *   500 characters, and compile to at most 600 steps (a measure of complexity: `^.{1,255}$` takes 513).
+   * - A string must use the RE2 syntax, and requires the package `re2js`. Matching then takes linear time. The string
+   *   may have up to 500 characters. RE2 compiles it into a program, which may have up to 600 steps (`^.{1,255}$` needs
+   *   513).
    * - A `RegExp` object runs as it is, but cannot be sent to another process or thread. So it does not work with
    *   `connect()`, or with the config option `shared` or `thread`.
    */

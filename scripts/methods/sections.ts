@@ -46,7 +46,7 @@ const INTERFACES = [
     type: 'LocalReads',
     title: 'Local reads',
     receiver: 'db.local',
-    note: 'They need a node on the calling thread, so they are not available if you use `connect()`, `shared` or `thread`.',
+    note: 'They are not available with `connect()`, or with the config options `shared` and `thread`, because the node may run elsewhere.',
   },
   { type: 'Cluster', title: 'The cluster', receiver: 'db.cluster' },
 ]

@@ -128,8 +128,8 @@ export interface LimitResult {
   /** How many units are left after this call. It is 0 while the counter is blocked. */
   readonly remaining: number
   /**
-   * The milliseconds until the whole limit is available again or, if the call was refused, until a call with the same
-   * cost would be allowed. It is never negative.
+   * The milliseconds until the whole limit is available again, or until you can retry if the call was refused. The wait
+   * for a retry assumes the same cost. The number is never negative.
    */
   readonly resetMs: number
   /** How many units are used after this call. It can exceed `limit` only if the limit was lowered. */
@@ -158,8 +158,7 @@ export type LimitCountMode = 'add' | 'set' | 'extend'
  */
 export interface LimitCountOptions extends WriteOptions {
   /**
-   * The name of the counter, in 1 to 512 bytes of UTF-8. It does not share its count with a rate limit of `db.limit`
-   * that has the same key.
+   * The name of the counter, in 1 to 512 bytes of UTF-8. `db.limit` counts separately, even for the same key.
    */
   readonly key: string
   /** The amount to add, or the new count in the mode `set`. It is a whole number, and may be negative. Default 0. */
@@ -281,10 +280,10 @@ export interface LimitMethods {
      */
     add(input: LimitAddOptions): Promise<LimitAddResult>
     /**
-     * Changes or reads a counter in one atomic step, without enforcing a limit. Use it with a rate-limiting library
-     * that only needs a place to count, and makes the decisions itself. If there is no memory left for a new counter,
-     * nothing is counted. If you passed `mode: 'set'`, the call then throws. With any other `mode`,
-     * `plugins.coordination.limitsWhenFull` decides what the call does:
+     * Changes or reads a counter in one atomic step, without enforcing a limit. Use it to store the counts of another
+     * rate-limiting library. If there is no memory left for a new counter, nothing is counted. Such a call always
+     * throws if it has `mode: 'set'`. In the other modes, `plugins.coordination.limitsWhenFull` decides what the call
+     * does:
      *
      * - `error` (the default): it throws `MEMORY_FULL`.
      * - `allow`: it resolves with `ok: true`.

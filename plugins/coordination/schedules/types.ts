@@ -9,8 +9,8 @@ export interface ScheduleOptions extends CallOptions {
    */
   readonly timeZone?: string | undefined
   /**
-   * Whether to make up for runs that were due while no process had the schedule open. If true, the job runs at once,
-   * but only for the latest of those times. The other times are counted as `missed` in `db.schedules.list()`. Default
+   * Whether to make up for runs that were due while no process had the schedule open. If true, the latest missed run
+   * starts when you open the schedule. The earlier runs are counted as `missed` in `db.schedules.list()`. Default
    * false.
    */
   readonly catchUp?: boolean | undefined
@@ -31,8 +31,8 @@ export interface ScheduleOptions extends CallOptions {
    */
   readonly retries?: number | undefined
   /**
-   * The pause before the first retry, in ms, from 0 to 3,600,000. The pause doubles with each further retry, up to five
-   * minutes. If you set more than 5 minutes, every pause has the length that you set. Default 1000.
+   * The pause before the first retry, from 0 to 3,600,000 ms (one hour). The pause doubles with each further retry,
+   * until it reaches 5 minutes. A first pause of more than 5 minutes never grows. Default 1000.
    */
   readonly retryDelayMs?: number | undefined
   /**
@@ -216,7 +216,7 @@ export interface ScheduleMethods {
    *
    * @param name the name of the schedule, 1 to 512 bytes of UTF-8.
    * @param cron a cron expression with five fields, such as `0 3 * * *`, or with six fields, of which the first is the
-   *   seconds. You can also write `@hourly`, `@daily` and the like. Times are in UTC unless you set `timeZone`.
+   *   seconds. You can also write `@hourly`, `@daily` and the like.
    * @throws `INVALID_ARGUMENT` - `name`, `cron` or `job` is invalid, or your application's data occupies one of the
    *   schedule's keys under `schedules/NAME/`.
    * @throws `INVALID_OPTION`, `INVALID_TTL` - an option is invalid, such as an unknown `timeZone`.

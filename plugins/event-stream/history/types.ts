@@ -130,11 +130,11 @@ export interface RevertOptions extends WriteOptions {
    */
   readonly ifRevision?: Revision
   /**
-   * The seconds until the key expires, greater than 0. The default depends on the value that you bring back:
+   * The key's time to live, as a positive number of seconds. The default depends on the value that you bring back:
    *
    * - If the value is from `changes` in the result of `db.history`, its original TTL starts again now.
-   * - If the value is from `earliest`, its TTL is unknown. The key then does not expire, except that a key which has
-   *   not changed since `revision` keeps its current TTL.
+   * - If the value is from `earliest`, its TTL is unknown. A key that is unchanged since `revision` then keeps its
+   *   current TTL. Any other key does not expire.
    */
   readonly ttl?: number | undefined
 }
@@ -184,8 +184,8 @@ export interface RevertMethod {
 /** The argument of `db.compactHistory`. */
 export interface CompactOptions extends CallOptions {
   /**
-   * Deletes the changes up to and including this revision, and the old values from before those changes. The default is
-   * the current revision. An explicit `revision: undefined` is refused.
+   * Deletes the changes up to and including this revision, and the values that they replaced. The default is the
+   * current revision. An explicit `revision: undefined` is refused.
    */
   readonly revision?: Revision
 }
@@ -193,8 +193,8 @@ export interface CompactOptions extends CallOptions {
 /** `db.compactHistory`. */
 export interface CompactHistoryMethod {
   /**
-   * Deletes the history of all keys, on every member of the cluster. This includes the old versions that the plugin's
-   * option `keep` normally retains. Current values stay, and watches that are up to date continue.
+   * Deletes the history of all keys, on every member of the cluster. Even old versions are deleted, regardless of the
+   * plugin's option `keep`. Current values stay, and any watch that is up to date continues.
    *
    * The call resolves when every reachable member has deleted its history. The others do so when they catch up. It is
    * safe to repeat the call. The caller needs the permission `admin`.

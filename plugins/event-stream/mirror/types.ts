@@ -46,11 +46,13 @@ export interface MirrorOptions<T = unknown> extends CallOptions {
   readonly schema?: StandardSchema<T>
   /**
    * Whether the mirror itself removes a key when the key's TTL runs out, by the clock of this process. Default true, so
-   * keys expire even while the node is unreachable. With false, a key is removed only when the cluster reports its
-   * expiry, so all keys stay during an outage. When the outage ends, your application has 10 seconds (or the key's TTL,
-   * if that is shorter) to write an expired key again before the mirror removes it. Choose false for keys that are
-   * renewed regularly. If the mirror has to reload, it cannot tell expired keys from deleted ones, so a deleted key
-   * with a TTL of up to a minute stays as well.
+   * keys expire even while the node is unreachable. With false, the mirror waits for the cluster to report each expiry,
+   * so all keys stay during an outage. They also stay for up to 10 seconds afterwards, so that their owners have time
+   * to renew them.
+   *
+   * Choose false for keys that are renewed regularly. If a key's TTL is shorter than 10 seconds, the key stays only
+   * that long after the outage. If the mirror has to reload, it cannot tell expired keys from deleted ones, so a
+   * deleted key with a TTL of up to a minute stays as well.
    */
   readonly localExpiry?: boolean | undefined
   /**
@@ -152,7 +154,7 @@ export interface Mirror<T = unknown> extends ReadonlyMap<Key, T>, AsyncDisposabl
    * Waits until the mirror has reached a revision. For example, pass the revision of your own write to be sure that the
    * mirror shows that write.
    *
-   * If the revision changed none of the mirrored keys, the mirror learns of it only from the node's next heartbeat. The
+   * If that write affected no mirrored key, the mirror reaches its revision only with the node's next heartbeat. The
    * wait can then take up to `heartbeatMs` (an option of `db.mirror`, default 1000).
    *
    * @throws `TIMEOUT` - the revision was not reached within `timeoutMs` (default 5000).

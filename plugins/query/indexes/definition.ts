@@ -4,7 +4,7 @@ import { isSamePath, namesIn, type Path } from '../values.ts'
 
 /** Defines an index. Pass it to `db.indexes.create`, or list it under `plugins.query.indexes` in the config. */
 export interface NewIndex {
-  /** The name of the index, 1 to 100 characters long. No two indexes can have the same name. */
+  /** The name of the index, 1 to 100 characters long. It must be unique. */
   readonly name: string
   /**
    * Indexes only the keys that start with this prefix. A query can use the index only if the query's `prefix` starts
@@ -19,9 +19,9 @@ export interface NewIndex {
    */
   readonly paths?: readonly Path[] | undefined
   /**
-   * If true, a write is refused if it would give two keys the same value in this index. Missing fields, null and
-   * objects are not checked, and arrays are checked only with `multi`. Each item of the array is then checked by the
-   * same rule. Two keys can swap their values if you change both in one atomic write. Default false.
+   * If true, Concord refuses a write that would put a duplicate value into this index. The check skips a field that is
+   * missing, null or an object, and it skips arrays unless you set `multi`. With `multi`, each item of an array is
+   * checked by the same rule. Two keys can swap their values if you change both in one atomic write. Default false.
    */
   readonly unique?: boolean | undefined
   /**
