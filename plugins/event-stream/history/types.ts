@@ -193,8 +193,9 @@ export interface CompactOptions extends CallOptions {
 /** `db.compactHistory`. */
 export interface CompactHistoryMethod {
   /**
-   * Deletes the history of all keys, on every member of the cluster. Even old versions are deleted, regardless of the
-   * plugin's option `keep`. Current values stay, and any watch that is up to date continues.
+   * Deletes the history of all keys, on every member of the cluster. If you pass `revision`, later changes stay. Even
+   * old versions are deleted, regardless of the plugin's option `keep`. Current values stay, and any watch that is up
+   * to date continues.
    *
    * The call resolves when every reachable member has deleted its history. The others do so when they catch up. It is
    * safe to repeat the call. The caller needs the permission `admin`.
