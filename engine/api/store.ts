@@ -422,9 +422,9 @@ export interface Cluster {
    */
   snapshot(options?: CallOptions): Promise<{ readonly index: number; readonly revision: Revision }>
   /**
-   * Prepares the cluster for turning a plugin off. If a plugin keeps replicated state or declares `everyMember`, nodes
-   * need it to start until you retire it. Retiring also drops any indexes that the plugin has defined. Repeat the call
-   * until the result has no field `pending`.
+   * Prepares the cluster for turning a plugin off. If a plugin keeps replicated state or declares `everyMember`, a node
+   * refuses to start without that plugin until you retire it. Retiring also drops any indexes that the plugin has
+   * defined. Repeat the call until the result has no field `pending`.
    *
    * The call also deactivates the plugin's replicated code, and drops its cluster-wide settings. All keys that the
    * plugin wrote stay, including its internal ones. Each member then takes a snapshot, so that it no longer has to
