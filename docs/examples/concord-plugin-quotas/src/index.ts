@@ -54,7 +54,7 @@ const plugin = definePlugin({
       effect: 'write',
       isAdminChange: true,
       target: ['tenant'],
-      // Counting can take long. With its own timeout, the call has no place in the order, and holds up nobody.
+      // Counting can take long. With its own timeout, the call has no place in the order, and delays no other call.
       timeoutMs: 600_000,
       async run(call, { tenant: name, ...limits }) {
         checkTenant(name)
