@@ -60,7 +60,10 @@ export function fastPut(
   return holdAnswer(store, result)
 }
 
-/** Such a put must stay out of the list of `beginDirect`, where it would delay the readers of all other keys. */
+/**
+ * Whether a hook, a plugin's rule, an index or an earlier write may hold up this put. It must then stay out of the list
+ * of `beginDirect`, where it would delay the readers of all other keys.
+ */
 function mayWaitLong({ admission, log, writeState }: Backend, key: Key, value: Value): boolean {
   if (admission.values.hasWriteHooks || log.ruleGate?.isOpen === false) return true
   const { holds, postponedWrites } = writeState
