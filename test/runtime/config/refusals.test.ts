@@ -8,6 +8,7 @@ import { builtins } from '../../../plugins/index.ts'
 import { loadConfig, resolveConfig } from '../../../runtime/config/index.ts'
 import { unreadVariables } from '../../../runtime/config/load/vital-variables.ts'
 import { type Config, open } from '../../../runtime/index.ts'
+import { has } from '../../support/features.ts'
 import { failure, project } from './project.ts'
 
 type Variables = Readonly<Record<string, string>>
@@ -199,8 +200,10 @@ test('a directory in the output of a build is refused before it is created', asy
     assert.deepEqual(await refused(path), [], path)
 
   mkdirSync(join(app, 'dist'))
-  symlinkSync(join(app, 'volume'), join(app, 'dist', 'link'), 'junction')
-  assert.deepEqual(await refused('dist/link/data'), [])
+  if (has('symbolic links')) {
+    symlinkSync(join(app, 'volume'), join(app, 'dist', 'link'), 'junction')
+    assert.deepEqual(await refused('dist/link/data'), [])
+  }
 
   const dir = join(app, 'dist', 'files')
   const ofBackups = await refusedByOpen({}, { storage: 'memory', plugins: { backup: { dir } } })
