@@ -3,7 +3,7 @@
  * memory quota. Working out exactly what a command adds is costly, so memory-quota.ts does it only near the quota.
  */
 import type { MemoryLimits } from '../../core/api/status.ts'
-import { type Machine, type MemoryUse, addUse, memoryUse, noUse } from '../../core/machine/index.ts'
+import { type Machine, type MemoryUse, memoryUse, noUse } from '../../core/machine/index.ts'
 
 /**
  * Commands pass unexamined while they are smaller than the free memory divided by this factor. A command adds at most
@@ -30,7 +30,7 @@ export class FreeMemory {
   /** `UNEXAMINED_FACTOR`, raised for the present indexes. */
   #factor = UNEXAMINED_FACTOR
 
-  /** The size of the data, with the old records of open transactions. */
+  /** The size of the data. */
   get use(): Readonly<MemoryUse> {
     return this.#use
   }
@@ -40,25 +40,16 @@ export class FreeMemory {
     return this.#freeBytes
   }
 
-  /**
-   * Also drops the snapshots of the oldest transactions, if their old records take the node beyond its quota, or take
-   * the room that writes need.
-   */
-  measure(machine: Machine, limits: MemoryLimits, neededBytes = 0): void {
+  /** Also drops the snapshots of the oldest transactions, if their old records no longer fit beside the data. */
+  measure(machine: Machine, limits: MemoryLimits): void {
     const { quotaBytes, heapQuotaBytes } = limits
-    const { oldRecords } = machine.users
-    this.#use = addUse(memoryUse(machine), oldRecords)
+    this.#use = memoryUse(machine)
     this.#measuredAtIndex = machine.appliedIndex
     this.#factor = UNEXAMINED_FACTOR
     for (const { definition } of machine.indexes.values())
       this.#factor += definition.multi ? DERIVED_FACTOR.multiIndex : DERIVED_FACTOR.index
     this.#freeBytes = Math.min(quotaBytes - this.#use.bytes, heapQuotaBytes - this.#use.heapBytes)
-    // A write that only replaces a value passes the quota, although an open transaction may keep the old value.
-    const reserveBytes = Math.min(quotaBytes, heapQuotaBytes) * OLD_RECORDS_RESERVE
-    const lackingBytes = neededBytes - this.#freeBytes
-    if (lackingBytes <= 0 || oldRecords.bytes <= reserveBytes) return
-    oldRecords.shrinkTo(Math.max(reserveBytes, oldRecords.bytes - lackingBytes))
-    this.measure(machine, limits, neededBytes)
+    shrinkOldRecords(machine, this.#use, limits)
   }
 
   /** Measures again if the machine has applied an entry since the last time. */
@@ -70,5 +61,23 @@ export class FreeMemory {
   certainlyFits(commandBytes: number, hasRequestId: boolean): boolean {
     const factor = hasRequestId ? this.#factor + DERIVED_FACTOR.requestId : this.#factor
     return commandBytes * factor < this.#freeBytes
+  }
+}
+
+/**
+ * The old records that a node keeps for open transactions get only the room that the data leaves under the quotas. So
+ * an open transaction never causes a write to be refused.
+ */
+function shrinkOldRecords(machine: Machine, data: MemoryUse, limits: MemoryLimits): void {
+  const { oldRecords } = machine.users
+  const { quotaBytes, heapQuotaBytes } = limits
+  const reserveBytes = Math.min(quotaBytes, heapQuotaBytes) * OLD_RECORDS_RESERVE
+  while (oldRecords.bytes > reserveBytes) {
+    const excessBytes = Math.max(
+      data.bytes + oldRecords.bytes - quotaBytes,
+      data.heapBytes + oldRecords.heapBytes - heapQuotaBytes,
+    )
+    if (excessBytes <= 0) return
+    oldRecords.shrinkTo(Math.max(reserveBytes, oldRecords.bytes - excessBytes))
   }
 }

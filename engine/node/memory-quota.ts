@@ -73,9 +73,10 @@ export class MemoryQuota {
     return this.#limits.inForce.capacityBytes - this.#free.use.bytes
   }
 
+  /** Unlike the checks of commands, the status includes the old records of open transactions. */
   measureStatus(): MemoryStatus {
     this.#measure()
-    return this.#statusOf(this.#free.use)
+    return this.#statusOf(sumOf(this.#free.use, this.#node.machine.users.oldRecords))
   }
 
   /** Takes the limits that the other members have reported. */
@@ -117,7 +118,6 @@ export class MemoryQuota {
     const growth = { bytes: Math.max(0, bytes), heapBytes: Math.max(0, heapBytes) }
     if (!isGrowth(growth)) return undefined
 
-    if (machine.users.oldRecords.bytes > 0) this.#makeRoom(sumOf(this.#pending, growth))
     const reserve = this.#reserveFor(command, dataGrowth)
     const after = sumOf(this.#free.use, this.#pending, growth)
     if (!isStaged(command) && !this.#hasRoom(growth, after, reserve))
@@ -125,14 +125,6 @@ export class MemoryQuota {
 
     this.#countAsPending(growth, reserve, 1)
     return () => this.#countAsPending(growth, reserve, -1)
-  }
-
-  /** Drops old records of transactions if only they keep writes from fitting, because those must not cost a write. */
-  #makeRoom(needed: MemoryUse): void {
-    const { machine } = this.#node
-    const limits = this.#limits.inForce
-    const fits = (use: MemoryUse): boolean => !exceeds(sumOf(use, needed), limits)
-    if (!fits(this.#free.use) && fits(memoryUse(machine))) this.#free.measure(machine, limits, needed.bytes)
   }
 
   /** Returns the reserve from which a command may take room beyond the quota, if there is one. */

@@ -16,6 +16,7 @@ import {
   type Keyspace,
   dueAt,
   find,
+  memoryUse,
   memoryUseOfSpace,
   noUse,
   openAt,
@@ -24,6 +25,7 @@ import {
   revisionAt,
   scan,
 } from '../../../core/machine/index.ts'
+import { usedOf } from '../../node/quota-reports.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { stoppedError } from '../../node/state-errors.ts'
 import { type Call, checkLocalRead } from '../../calls/options/call-options.ts'
@@ -54,7 +56,10 @@ export class SpaceReads {
       memory: () => {
         const space = this.keyspace()
         const { bytes, heapBytes } = space === undefined ? noUse() : memoryUseOfSpace(space)
-        return { usedBytes: bytes, heapUsedBytes: heapBytes, store: this.#running().status().memory }
+        // Leave out the old records of transactions, which give way when a plugin needs their room.
+        const running = this.#running()
+        const store = { ...running.status().memory, ...usedOf(memoryUse(running.machine)) }
+        return { usedBytes: bytes, heapUsedBytes: heapBytes, store }
       },
       scan: <T>(options?: ScanOptions) => this.#scanNow<T>(checkRange(options)),
     }

@@ -113,6 +113,45 @@ for (const kind of ['the process', 'a client']) {
     assert.deepEqual(seen, ['interrupted', 'new'])
   })
 
+  test(`in ${kind}, a full store has room again after a small deletion`, async (t) => {
+    const { node, db } = await start(t, { limits: { memoryBytes: 2048 * KiB } })
+    const value = 'x'.repeat(10 * KiB)
+    let isFull = false
+    for (let n = 0; !isFull; n++) await node.put(`old/${n}`, value).catch(() => (isFull = true))
+    await readAcross(db, () => node.delete('old/0').then(() => node.put('new/0', value)))
+    assert.equal(await node.get('new/0'), value)
+  })
+
+  test(`in ${kind}, the room of old values is free as soon as the function has ended`, async (t) => {
+    const { node, db } = await start(t, { limits: { memoryBytes: 2048 * KiB } })
+    const keys: string[] = []
+    const add = (key: string) =>
+      node.put(key, large('x')).then(
+        () => keys.push(key),
+        () => 0,
+      )
+    while (await add(`old/${keys.length}`));
+    await readAcross(db, () => node.deleteMany(keys).then(() => node.status()))
+    await node.put('new', large('y').repeat(2))
+    assert.equal((await node.get<string>('new'))?.length, 200 * KiB)
+  })
+
+  test(`in ${kind}, old values do not evict the items of a cache`, async (t) => {
+    const { node, db } = await start(t, { limits: { memoryBytes: 4096 * KiB }, plugins: { cache: true } })
+    const fill = async (letter: string): Promise<void> => {
+      for (let n = 0; n < 17; n++) await node.put(`large/${n}`, large(letter))
+    }
+    const cache = node.cache('pages', { ttl: 3600 })
+    const names = Array.from({ length: 70 }, (_, n) => `page/${n}`)
+    await fill('x')
+    await readAcross(db, async () => {
+      await fill('y')
+      for (const name of names) await cache.set(name, 'p'.repeat(10 * KiB))
+    })
+    const items = await Promise.all(names.map((name) => cache.get(name)))
+    assert.equal(items.filter((item) => item !== undefined).length, names.length)
+  })
+
   test(`in ${kind}, a write that cannot fit anyway leaves the old values`, async (t) => {
     const { node, db, writeBoth } = await start(t, { limits: { memoryBytes: 1024 * KiB } })
     await writeBoth(large('x'))
