@@ -29,6 +29,8 @@ const GROWTH = 8
  * pile up behind a window that was estimated too small.
  */
 const SHORT_QUEUE_WINDOWS = 2
+/** A flight that takes more than this many times the aim shows that the earlier measurements no longer hold. */
+const MAX_OVERRUN = 1.5
 /** The least window, with which a burst begins. */
 export const LEAST_WINDOW_BYTES = 256 * 1024
 /** The least window of a cluster's only voter, whose commands cross no link. */
@@ -80,6 +82,12 @@ export class LogWindow {
     // An earlier flight may have been slow by chance.
     const latencyMs = Math.min(this.#latencyMs, this.#quickestMs)
     const aimMs = Math.max(LATENCIES * latencyMs, this.#quickestMs) + DELAY_MS
+    if (tookMs > MAX_OVERRUN * aimMs) {
+      // The latency may have risen, which only a flight of the least window can show. Shrinking to that size step by
+      // step would take several slow flights, and a steady load would pile up meanwhile.
+      this.#measuredBytes = 0
+      return
+    }
     const estimatedBytes = bytes * Math.min(GROWTH, aimMs / tookMs)
     // An estimate is too high if the commands before the flight had nearly arrived, so it counts only half.
     this.#measuredBytes = isAlone ? estimatedBytes : (estimatedBytes + this.#measuredBytes) / 2

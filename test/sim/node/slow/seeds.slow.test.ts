@@ -36,6 +36,11 @@ test('a steady load of large writes does not pile up behind the window of the lo
   assert.equal(outcome.failure, undefined)
 })
 
+test('a steady load recovers in time when the latency of a member has suddenly risen', async () => {
+  const outcome = await run(drawPlan({ seed: 52030, nodes: 0, events: 0, directed: SLOW }))
+  assert.equal(outcome.failure, undefined)
+})
+
 test('the simulator detects a busy member that applies too little in each pass (S01)', () => {
   assert.equal(hunt(slownessMutants[0]!, 4, 20).invariant, 'progress')
 })
