@@ -1,7 +1,7 @@
 /** Says how full the store is (memory-quota.ts): as a share, as a level, and in the words of warnings and errors. */
 import type { MemoryLimits, MemoryStatus } from '../../core/api/status.ts'
 import { ConcordError } from '../../core/errors.ts'
-import type { MemoryUse } from '../../core/machine/index.ts'
+import { type Machine, type MemoryUse, memoryUse } from '../../core/machine/index.ts'
 
 /**
  * How near the data is to the quota. `full` begins before 100 %, because the last bytes stay free when every write is
@@ -27,6 +27,12 @@ export const usedOf = ({
 }: MemoryUse): Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'> => ({
   usedBytes: bytes,
   heapUsedBytes: heapBytes,
+})
+
+/** Takes the old records of open transactions out of a status, because they give way when writes need their room. */
+export const withoutOldRecords = (status: MemoryStatus, machine: Machine): MemoryStatus => ({
+  ...status,
+  ...usedOf(memoryUse(machine)),
 })
 
 /** The used share of whichever of the two quotas is fuller. It is 1 when that quota is reached. */

@@ -2,7 +2,7 @@
 import type { Status } from '../../core/api/status.ts'
 import { type Machine, activeSlice, stateHash } from '../../core/machine/index.ts'
 import { VERSION } from '../../engine/helpers/version.ts'
-import { memoryQuotaWarning } from '../../engine/node/quota-reports.ts'
+import { memoryQuotaWarning, withoutOldRecords } from '../../engine/node/quota-reports.ts'
 import type { StatusReader } from '../../engine/plugin.ts'
 import type { Failure } from '../../engine/ports.ts'
 import { type ResolvedConfig, describeStore, filesIn, postgresIn, unsafeSettings } from '../config/index.ts'
@@ -54,7 +54,7 @@ function warningsOf(node: StatusSources, { ready, memory }: Pick<Status, 'ready'
   if (ready) warnings.push(...inactivePlugins(config, replicatedLog.machine))
   if (replicatedLog.isFull) warnings.push(storage.log.isOutOfFiles === true ? OUT_OF_FILES : FULL)
   if (replicatedLog.isTailInDoubt) warnings.push(IN_DOUBT)
-  const quotaWarning = memoryQuotaWarning(memory)
+  const quotaWarning = memoryQuotaWarning(withoutOldRecords(memory, replicatedLog.machine))
   if (quotaWarning !== undefined) warnings.push(quotaWarning)
   return warnings
 }

@@ -16,7 +16,6 @@ import {
   type Keyspace,
   dueAt,
   find,
-  memoryUse,
   memoryUseOfSpace,
   noUse,
   openAt,
@@ -25,7 +24,7 @@ import {
   revisionAt,
   scan,
 } from '../../../core/machine/index.ts'
-import { usedOf } from '../../node/quota-reports.ts'
+import { withoutOldRecords } from '../../node/quota-reports.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { stoppedError } from '../../node/state-errors.ts'
 import { type Call, checkLocalRead } from '../../calls/options/call-options.ts'
@@ -56,9 +55,8 @@ export class SpaceReads {
       memory: () => {
         const space = this.keyspace()
         const { bytes, heapBytes } = space === undefined ? noUse() : memoryUseOfSpace(space)
-        // Leave out the old records of transactions, which give way when a plugin needs their room.
         const running = this.#running()
-        const store = { ...running.status().memory, ...usedOf(memoryUse(running.machine)) }
+        const store = withoutOldRecords(running.status().memory, running.machine)
         return { usedBytes: bytes, heapUsedBytes: heapBytes, store }
       },
       scan: <T>(options?: ScanOptions) => this.#scanNow<T>(checkRange(options)),

@@ -136,6 +136,18 @@ for (const kind of ['the process', 'a client']) {
     assert.equal((await node.get<string>('new'))?.length, 200 * KiB)
   })
 
+  test(`in ${kind}, old values cause no warning that the store is full`, async (t) => {
+    const { node, db } = await start(t, { limits: { memoryBytes: 2048 * KiB } })
+    const fill = (letter: string) =>
+      node.putMany(Array.from({ length: 9 }, (_, n) => ({ key: `large/${n}`, value: large(letter) })))
+    await fill('x')
+    const before = await node.status()
+    let during = before
+    await readAcross(db, async () => (during = await fill('y').then(() => node.status())))
+    assert.ok(during.memory.usedBytes > 1800 * KiB)
+    assert.deepEqual(during.unsafe, before.unsafe)
+  })
+
   test(`in ${kind}, old values do not evict the items of a cache`, async (t) => {
     const { node, db } = await start(t, { limits: { memoryBytes: 4096 * KiB }, plugins: { cache: true } })
     const fill = async (letter: string): Promise<void> => {
