@@ -29,8 +29,8 @@ const GROWTH = 8
  * pile up behind a window that was estimated too small.
  */
 const SHORT_QUEUE_WINDOWS = 2
-/** A flight that takes more than this many times the aim shows that the earlier measurements no longer hold. */
-const MAX_OVERRUN = 1.5
+/** A late flight casts doubt on the latency if it has less than this share of the bytes of an earlier late one. */
+const CLEARLY_SMALLER = 3 / 4
 /** The least window, with which a burst begins. */
 export const LEAST_WINDOW_BYTES = 256 * 1024
 /** The least window of a cluster's only voter, whose commands cross no link. */
@@ -56,6 +56,13 @@ export class LogWindow {
   #quickestMs = 0
   /** The part of a flight's time that does not depend on its size. */
   #latencyMs = 0
+  /** The largest of the latest flights that have all taken longer than the aim. It is 0 if the last one was in time. */
+  #largestLateBytes = 0
+  /**
+   * A smaller flight was late too, so the latency may have risen. Only a flight of the least window can show that.
+   * Shrinking to that size step by step would take many slow flights, and a steady load would pile up meanwhile.
+   */
+  #isLatencyInDoubt = false
 
   constructor(nowMs: () => number) {
     this.nowMs = nowMs
@@ -68,7 +75,8 @@ export class LogWindow {
    */
   bytes(leastBytes: number, queuedBytes: number): number {
     const bytes = Math.max(leastBytes, this.#measuredBytes)
-    return queuedBytes <= SHORT_QUEUE_WINDOWS * bytes ? Infinity : bytes
+    if (queuedBytes <= SHORT_QUEUE_WINDOWS * bytes) return Infinity
+    return this.#isLatencyInDoubt ? leastBytes : bytes
   }
 
   /** Called when the last command of a flight has been applied. */
@@ -82,12 +90,8 @@ export class LogWindow {
     // An earlier flight may have been slow by chance.
     const latencyMs = Math.min(this.#latencyMs, this.#quickestMs)
     const aimMs = Math.max(LATENCIES * latencyMs, this.#quickestMs) + DELAY_MS
-    if (tookMs > MAX_OVERRUN * aimMs) {
-      // The latency may have risen, which only a flight of the least window can show. Shrinking to that size step by
-      // step would take several slow flights, and a steady load would pile up meanwhile.
-      this.#measuredBytes = 0
-      return
-    }
+    this.#largestLateBytes = tookMs > aimMs ? Math.max(this.#largestLateBytes, bytes) : 0
+    this.#isLatencyInDoubt = bytes < CLEARLY_SMALLER * this.#largestLateBytes
     const estimatedBytes = bytes * Math.min(GROWTH, aimMs / tookMs)
     // An estimate is too high if the commands before the flight had nearly arrived, so it counts only half.
     this.#measuredBytes = isAlone ? estimatedBytes : (estimatedBytes + this.#measuredBytes) / 2
