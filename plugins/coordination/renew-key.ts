@@ -1,31 +1,29 @@
 /** Renews the key of a lock or a run, and never a later key of the same name. */
-import type { CallOptions, Entry, Guard, Store } from '../../engine/plugin.ts'
+import { type CallOptions, ConcordError, type Guard, type Store } from '../../engine/plugin.ts'
 
 /**
  * Sets the TTL again, in seconds. Returns false, and changes nothing, if the key is gone or has been created again.
  *
- * @param cachedEntry an entry of the key with that `createRevision`, which saves a read. It may be outdated.
+ * It uses a guard, and not the key's revision. An earlier attempt that has timed out may still change that revision,
+ * and this one would then need a second trip through the log.
  */
 export async function renewKey(
   store: Store,
-  { key, createRevision }: Guard,
+  guard: Guard,
   ttl: number,
   options?: CallOptions,
-  cachedEntry?: Entry,
 ): Promise<boolean> {
-  let entry: Entry | undefined =
-    cachedEntry ?? (await store.getEntry(key, { ...options, consistency: 'strong' }))
-  while (entry?.createRevision === createRevision) {
-    const { succeeded, results } = await store.txn(
-      {
-        compare: [{ key, revision: entry.revision }],
-        success: [{ op: 'touch', key, ttl }],
-        failure: [{ op: 'get', key }],
-      },
-      options,
-    )
-    if (succeeded) return true
-    entry = (results[0] as { readonly entry?: Entry }).entry
+  try {
+    return (await store.touch(guard.key, ttl, { ...options, guard })).touched
+  } catch (error) {
+    if (isFailureOf(guard, error)) return false
+    throw error
   }
-  return false
 }
+
+/** Whether this guard has failed, and not another one that the caller has put on its store. */
+export const isFailureOf = ({ key, createRevision }: Guard, error: unknown): boolean =>
+  ConcordError.is(error) &&
+  error.code === 'GUARD_FAILED' &&
+  error.details?.['key'] === key &&
+  error.details['createRevision'] === createRevision

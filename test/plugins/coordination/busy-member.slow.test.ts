@@ -62,6 +62,25 @@ for (const [holder, writer] of [
   })
 }
 
+test('a lock and a run survive if the first attempt of every renewal is applied after its timeout', async (t) => {
+  const cluster = await testCluster({ nodes: 1, seed: 1, config: { plugins: { coordination: true } } })
+  t.after(() => cluster.close())
+  const { db, name } = await cluster.leader()
+  const signals = [(await cluster.settle(db.lock('import'))).signal]
+  const ended = Promise.withResolvers<void>()
+  const hold = ({ signal }: { signal: AbortSignal }): Promise<void> => (signals.push(signal), ended.promise)
+  await cluster.settle(db.schedule('import', '0 0 1 1 *', hold, { ttl: 10 }))
+  await cluster.settle(db.schedules.run({ name: 'import' }))
+  await cluster.advance(2000)
+
+  cluster.slowDisk(name, 2000)
+  await cluster.advance(40_000)
+  cluster.slowDisk(name, 0)
+  const losses = signals.map(({ aborted }) => aborted)
+  ended.resolve()
+  assert.deepEqual(losses, [false, false])
+})
+
 test('a release stays behind the writes of its holder', async (t) => {
   const { cluster, leader, follower } = await narrowCluster(t)
   const lock = await cluster.settle(leader.db.lock('import', { ttl: 60, timeoutMs: 120_000 }))
