@@ -142,6 +142,26 @@ test('sold.ts streams the sold seats', async (t) => {
   assert.deepEqual(await all(records), [{ key: 'seats/12' }])
 })
 
+test('publisher.ts lets only admins write below prod/, applies a retry once, and names the caller', async (t) => {
+  const db = await memoryNode(t, {
+    use: [await loadPlugin('publisher')],
+    plugins: { publisher: true, auth: true, 'event-stream': true } as object,
+  })
+  const as = async (name: string, role: string) =>
+    db.with({ token: (await db.plugin('auth').createToken({ name, roles: [role] })).token })
+  const ada = await as('ada', 'admin')
+  const setting = { name: 'limit', value: '5' }
+  await fails(ada.put('prod/limit', '9'), 'RULE_BROKEN')
+  await fails(call(await as('bob', 'editor'), 'publisher.publish', setting), 'FORBIDDEN')
+  await call(ada, 'publisher.publish', setting, { requestId: 'first' })
+  await call(ada, 'publisher.publish', setting, { requestId: 'first' })
+  await ada.put('plain/limit', '5')
+  const actorsOf = async (key: string) => (await ada.history({ key })).changes.map(({ actor }) => actor)
+  const [adasName] = await actorsOf('plain/limit')
+  assert.ok(adasName)
+  assert.deepEqual(await actorsOf('prod/limit'), [adasName])
+})
+
 test('shelf.ts answers below /api/v1', async (t) => {
   const db = await memoryNode(t, {
     use: [await loadPlugin('shelf')],

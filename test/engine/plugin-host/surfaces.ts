@@ -11,7 +11,7 @@ import { commands, type Run } from '../../support/cli/command.ts'
 import { type Api, apiOf } from '../../support/http-api.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 
-type Method = (input?: unknown) => Promise<unknown>
+type Method = (input?: unknown, options?: object) => Promise<unknown>
 
 /** A store with operations that the compiler does not know. */
 export type AnyStore = Record<string, Method> & Record<string, Record<string, Method>>
@@ -19,10 +19,10 @@ export type AnyStore = Record<string, Method> & Record<string, Record<string, Me
 export const any = (store: unknown): AnyStore => store as AnyStore
 
 /** Calls an operation by its name, such as `orders.place`, on any store. */
-export function call(store: unknown, name: string, input?: unknown): Promise<unknown> {
+export function call(store: unknown, name: string, input?: unknown, options?: object): Promise<unknown> {
   const [first = '', second] = name.split('.')
   const found = any(store)
-  return second === undefined ? found[first]!(input) : found[first]![second]!(input)
+  return second === undefined ? found[first]!(input, options) : found[first]![second]!(input, options)
 }
 
 /** The records of a stream. */
