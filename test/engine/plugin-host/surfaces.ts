@@ -19,10 +19,10 @@ export type AnyStore = Record<string, Method> & Record<string, Record<string, Me
 export const any = (store: unknown): AnyStore => store as AnyStore
 
 /** Calls an operation by its name, such as `orders.place`, on any store. */
-export function call(store: unknown, name: string, input?: unknown, options?: object): Promise<unknown> {
+export function call(store: unknown, name: string, input?: unknown, ...options: [object?]): Promise<unknown> {
   const [first = '', second] = name.split('.')
   const found = any(store)
-  return second === undefined ? found[first]!(input, options) : found[first]![second]!(input, options)
+  return second === undefined ? found[first]!(input, ...options) : found[first]![second]!(input, ...options)
 }
 
 /** The records of a stream. */
