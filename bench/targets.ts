@@ -116,7 +116,7 @@ export const TARGETS: readonly Target[] = [
   single('P36', 'POST /query', 'CPU time', 2.8, 'entries() as JSON'),
   single('P37', 'txn with a shared counter, by socket', 'CPU time', 1.5, 'its own counter'),
   single('P38', 'descending query with a limit', 'CPU time', 1.8, 'ascending'),
-  single('P39', 'entries({ keysOnly }) by socket', 'CPU time', 2.5, 'in the process'),
+  single('P39', 'entries({ keysOnly }) by socket', 'CPU time', 2.5, 'no socket'),
   single('P40', 'concord list --count of 100 kB values', 'CPU time', 1.4, 'small values'),
   single('P41', 'restore of a backup', 'CPU time', 1.2, 'putMany of its keys'),
   single('P42', 'put of an object of 100 kB by socket', 'CPU time', 1.2, 'its JSON text'),

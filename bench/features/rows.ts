@@ -171,7 +171,7 @@ export function featureRows(share = 1): Readonly<Record<string, Row>> {
     },
 
     'entries({ keysOnly }) by socket': {
-      against: 'in the process',
+      against: 'no socket',
       async prepare(stack) {
         const { db, client } = await withUsers(stack)
         const keysOf = (store: Store): Turn =>
