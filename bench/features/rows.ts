@@ -54,7 +54,7 @@ export function featureRows(share = 1): Readonly<Record<string, Row>> {
 
   return {
     'history of a new key after 64 MB of changes': {
-      against: 'after 1 MB',
+      against: 'the same after 1 MB',
       async prepare(stack) {
         const after = async (changes: number): Promise<Turn> => {
           const { db } = await openNode(stack, { 'event-stream': true })
@@ -133,7 +133,7 @@ export function featureRows(share = 1): Readonly<Record<string, Row>> {
     },
 
     'txn with a shared counter, by socket': {
-      against: 'its own counter',
+      against: 'a counter each',
       async prepare(stack) {
         const { client } = await openNode(stack, { 'event-stream': true })
         const sales = (kind: string, counterOf: (number: number) => string): Turn => {
@@ -171,7 +171,7 @@ export function featureRows(share = 1): Readonly<Record<string, Row>> {
     },
 
     'entries({ keysOnly }) by socket': {
-      against: 'no socket',
+      against: 'the same in the process',
       async prepare(stack) {
         const { db, client } = await withUsers(stack)
         const keysOf = (store: Store): Turn =>
@@ -180,7 +180,7 @@ export function featureRows(share = 1): Readonly<Record<string, Row>> {
       },
     },
 
-    'concord list --count of 100 kB values': {
+    'concord list --count with values of 100 kB': {
       against: 'small values',
       async prepare(stack) {
         const { db, dir } = await openNode(stack)
@@ -213,7 +213,7 @@ export function featureRows(share = 1): Readonly<Record<string, Row>> {
     },
 
     'put of an object of 100 kB by socket': {
-      against: 'its JSON text',
+      against: 'a put of its JSON',
       async prepare(stack) {
         const { client } = await openNode(stack, { 'event-stream': true })
         const large = largeObject()
