@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
 /** The last released commit of `main`. RELEASING.md says when to change it. */
-export const PREVIOUS_BUILD = '17513048'
+export const PREVIOUS_BUILD = '9b655c63'
 
 const root = join(import.meta.dirname, '..')
 const built = new Map<string, string>()
