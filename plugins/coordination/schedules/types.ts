@@ -44,6 +44,7 @@ export interface ScheduleOptions extends CallOptions {
   readonly signal?: AbortSignal | undefined
   /**
    * The time limit of each call that the schedule makes to the store, in ms. The default is the store's `timeoutMs`.
+   * When the job has ended, the heartbeats go on until its outcome is recorded, for at most this long.
    */
   readonly timeoutMs?: number | undefined
 }
