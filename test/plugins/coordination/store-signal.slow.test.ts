@@ -3,8 +3,10 @@ import assert from 'node:assert/strict'
 import { getEventListeners, once } from 'node:events'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import type { HeldLock } from '../../../plugins/coordination/index.ts'
 import type { Store } from '../../../runtime/index.ts'
 import { openParty } from '../../runtime/shared-node/parties.ts'
+import { stopSystemClock } from '../../support/clock.ts'
 import { clientOf } from '../../support/endpoint.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
@@ -174,27 +176,53 @@ for (const [kind, openStore] of Object.entries(STORES)) {
   })
 }
 
-for (const permits of [1, 2]) {
-  test(`a held lock with ${permits} permits is lost after the signal of its store aborts, and then passes on`, async (t) => {
-    const { cluster, leader } = await coordinated(t, 1)
-    const { db } = leader
+for (const [kind, openStore] of Object.entries(STORES)) {
+  test(`holders are told when the signal of their store aborts, and keep their locks, through ${kind}`, async (t) => {
+    const clock = stopSystemClock(t)
+    const db = await openStore(t)
     const abort = new AbortController()
     const view = db.with({ signal: abort.signal })
-    const options = { ttl: 1, permits }
-    const brief = await cluster.settle(view.lock('brief', options))
-    const withOption = await cluster.settle(db.lock('option', { ...options, signal: abort.signal }))
-    const locks = await cluster.settle(
-      Promise.all(Array.from({ length: permits }, () => view.lock('held', options))),
-    )
-    const next = track(db.lock('held', options, () => locks.map(({ signal }) => signal.reason?.code)))
-    abort.abort()
-    await cluster.settle(brief.release())
-    assert.deepEqual([brief.signal.aborted, await ticketsOf(db, 'brief')], [false, 0])
-    await cluster.advance(3000)
-    assert.deepEqual(next.value, Array(permits).fill('LOCK_LOST'))
-    assert.deepEqual([withOption.signal.aborted, await ticketsOf(db, 'option')], [false, 1])
+    const [started, mayEnd] = [Promise.withResolvers<HeldLock>(), Promise.withResolvers<void>()]
+    const section = view.lock('function', { ttl: 2 }, (lock) => (started.resolve(lock), mayEnd.promise))
+    const handles = [
+      await view.lock('handle', { ttl: 2 }),
+      await view.lock('semaphore', { ttl: 2, permits: 2 }),
+      await view.lock('semaphore', { ttl: 2, permits: 2, signal: new AbortController().signal }),
+    ]
+    const locks = [await started.promise, ...handles]
+    const withOption = await db.lock('option', { ttl: 2, signal: abort.signal })
+
+    abort.abort('gone')
+    for (const { signal } of locks)
+      assert.deepEqual([signal.reason?.code, signal.reason?.cause.cause], ['LOCK_LOST', 'gone'])
+    for (let step = 0; step < 25; step++) {
+      await clock.advance(200)
+      // The renewals of this step get ahead of the clock, however slow the machine is.
+      await db.put('step', step)
+    }
+    for (const { guard } of locks) await db.put('still-held', 1, { guard })
+    assert.equal(withOption.signal.aborted, false)
+
+    mayEnd.resolve()
+    await assert.rejects(section, (error) => error === locks[0]!.signal.reason)
+    assert.equal(await ticketsOf(db, 'function'), 0)
+    await Promise.all([...handles, withOption].map((handle) => handle.release()))
+    assert.deepEqual(await db.locks.list(), [])
   })
 }
+
+test('a lock that is released or lost leaves the signal of its store', async (t) => {
+  const db = await memoryNode(t, config)
+  const abort = new AbortController()
+  const view = db.with({ signal: abort.signal })
+  const [released, removed] = [await view.lock('released'), await view.lock('removed')]
+  await released.release()
+  await db.delete(removed.guard.key)
+  await until('the holder has noticed', () => removed.signal.aborted)
+  await until('the signal has no listener', () => getEventListeners(abort.signal, 'abort').length === 0)
+  abort.abort()
+  assert.equal(released.signal.aborted, false)
+})
 
 test('a leader and a job that are stopping keep their keys after the signal of their store aborts', async (t) => {
   const { cluster, leader } = await coordinated(t, 1)
