@@ -10,6 +10,7 @@
  *
  * option-names.ts lists the options of each method. Plugins can declare further ones, such as the access `token`.
  */
+import type { Touched } from '../../../core/api/operations.ts'
 import type { Caller, CallRequest } from '../../../core/api/hook-events.ts'
 import type {
   Consistency,
@@ -119,6 +120,8 @@ export interface WaitToRead {
   (keys: readonly Key[]): Promise<void> | undefined
   /** Whether one of those writes, to any key, is still in progress. */
   isPending(): boolean
+  /** The keys of each of those writes that is still in progress. Undefined stands for all keys. */
+  pending(): readonly (readonly (Key | Touched)[] | undefined)[]
 }
 
 /** What is known of a call before its options are validated, if events are to report the call. */

@@ -1,0 +1,23 @@
+/**
+ * Tells whether a transaction function has to care about the writes that its caller began before it. Most of them
+ * belong to other requests, and name other keys.
+ */
+import type { Key } from '../../../core/api/types.ts'
+import { Overlaps, type Touches } from '../order/overlaps.ts'
+
+/** The keys of some writes, with one item for each write. */
+export type EarlierWrites = readonly Touches[]
+
+export const NO_WRITES: EarlierWrites = []
+
+export function overlapsAny(writes: EarlierWrites, touches: NonNullable<Touches>): boolean {
+  if (writes.length === 0 || touches.length === 0) return false
+  const holds = new Overlaps()
+  for (const write of writes) holds.hold(write)
+  return holds.overlaps(touches)
+}
+
+export function mayWriteAny(writes: EarlierWrites, keys: readonly Key[]): boolean {
+  const reads = keys.map((key) => ({ key, isRead: true }))
+  return overlapsAny(writes, reads)
+}
