@@ -79,6 +79,19 @@ export class MemoryQuota {
     return this.#statusOf(sumOf(this.#free.use, this.#node.machine.users.oldRecords))
   }
 
+  /**
+   * The status by which plugins size their data. It leaves out the old records of transactions. On PostgreSQL, a small
+   * process gets the limits of the larger ones, because it would otherwise evict their caches and past values.
+   */
+  statusForPlugins(): MemoryStatus {
+    this.#measure()
+    const status = this.#statusOf(this.#free.use)
+    const limits = this.#node.memoryGuard?.limitsOfLarger
+    return limits === undefined
+      ? status
+      : { ...usedOf(this.#free.use), ...limits, limitedBy: status.limitedBy }
+  }
+
   /** Takes the limits that the other members have reported. */
   setOthers(others: readonly MemberLimits[]): void {
     this.#limits.setOthers(others)

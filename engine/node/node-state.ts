@@ -23,6 +23,7 @@ import type { DeclaredRecords } from '../../core/hooks/builtin-records.ts'
 import type {
   Change,
   Machine,
+  MemoryUse,
   RecordedHistory,
   RestoreDone,
   Slice,
@@ -77,6 +78,15 @@ export interface NodeState extends Pick<ReplicatedLog, 'nowMs' | 'clusterTimeNow
   readonly reader: { advance(): void; readonly figures: NodeFigures['reads'] }
   readonly snapshots: Snapshots
   readonly memory: MemoryQuota
+  /**
+   * Exists only on PostgreSQL, where the data can outgrow a process. It is told the size of the data after each entry and
+   * during a restore, and throws if the node must stop.
+   */
+  readonly memoryGuard?: {
+    readonly limitsOfLarger: MemoryLimits | undefined
+    check(use: MemoryUse): void
+    checkRestore(oldUse: MemoryUse, newUse: MemoryUse): void
+  }
   /** Compares hashes of the nodes' data, to detect copies that differ. */
   readonly divergence: DivergenceCheck
   readonly sliceFailures: SliceFailures

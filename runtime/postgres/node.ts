@@ -43,6 +43,7 @@ import { StalledSessions } from './connection/stalled-sessions.ts'
 import { TERM } from './entries.ts'
 import { LogTable, type Position } from './log-table.ts'
 import { SeenHistory } from './lost-history.ts'
+import type { MemoryGuard } from './memory-guard.ts'
 import { Processes, needsRaft } from './processes.ts'
 import { PostgresReader } from './reader.ts'
 import { type Polling, Rounds } from './rounds.ts'
@@ -66,6 +67,7 @@ export interface PostgresParts {
   readonly database: Database
   readonly store: StoreRow
   readonly snapshotLoader: SnapshotLoader
+  readonly memoryGuard: MemoryGuard
   /** The setting `snapshot.keepBytes`. */
   readonly keepBytes: number
   readonly ports: NodeState['ports']
@@ -101,6 +103,7 @@ export class PostgresNode extends Node implements StartableLog {
   readonly snapshots: Snapshots
   readonly snapshotLoader: SnapshotLoader
   readonly sharedSnapshots: SharedSnapshots
+  readonly memoryGuard: MemoryGuard
   readonly processes: Processes
   readonly divergence: NodeState['divergence']
   readonly memberQueries: MemberQueries
@@ -128,6 +131,7 @@ export class PostgresNode extends Node implements StartableLog {
     super(parts.id, start, ports, limits, events)
     const { clock, telemetry, changeLog } = ports
     this.database = database
+    this.memoryGuard = parts.memoryGuard
     this.skipsSinceMs = store.createdMs
     this.#logger = logger
     this.#stalledSessions = new StalledSessions(database)

@@ -3,7 +3,8 @@ import { hash } from 'node:crypto'
 import type { MemberState } from '../../core/api/status.ts'
 import { memberStateOf } from '../../engine/node/member-checks/member-data.ts'
 import type { Support, SupportQuestion } from '../../engine/node/member-checks/support-check.ts'
-import { type BriefReport, checkedBrief } from './process-summary.ts'
+import { NO_MEMORY_LIMITS } from '../../engine/node/quota-limits.ts'
+import { type BriefReport, type ReportedMemory, checkedBrief } from './process-summary.ts'
 
 /** A hash of a process's copy of the store, with the index of the last log entry that the copy had applied. */
 export type IndexedHash = readonly [index: number, hash: string]
@@ -25,6 +26,8 @@ export interface Report {
   /** The settings and plugins that the process supports. Each plugin's own settings are replaced by a digest. */
   readonly support: Support
   readonly state: MemberState
+  /** Whether the other processes should ignore the memory limits in `state` (memory-guard.ts). */
+  readonly isGuest?: boolean
   readonly hashes: readonly IndexedHash[]
   /** The settings and plugins that the process is about to activate. It does so only if the others support them. */
   readonly announced: readonly SupportQuestion[]
@@ -39,8 +42,10 @@ export const digest = (text: string): string => hash('sha256', text, 'base64url'
  *
  * `{"place":…,"support":…,"state":{…,"memory":{…}},"hashes":…,"announced":…}`
  */
-export function encodeReport({ place, support, state, hashes, announced }: Report): string {
-  const { memory, ...otherState } = state
+export function encodeReport({ place, support, state, isGuest, hashes, announced }: Report): string {
+  const { memory: limits, ...otherState } = state
+  const memory: ReportedMemory | undefined =
+    isGuest === true ? { ...NO_MEMORY_LIMITS, ofGuest: limits } : limits
   return JSON.stringify({ place, support, state: { ...otherState, memory }, hashes, announced })
 }
 
@@ -49,7 +54,9 @@ export function decodeReport(text: string): { report: Report; brief: BriefReport
   try {
     const report = JSON.parse(text) as Report
     const brief = checkedBrief({ ...report, memory: memberStateOf(report.state).memory })
-    return Array.isArray(report.announced) ? { report, brief } : undefined
+    if (!Array.isArray(report.announced)) return undefined
+    const state = brief.isGuest ? { ...report.state, memory: brief.memory } : report.state
+    return { report: { ...report, state }, brief }
   } catch {
     return undefined
   }

@@ -43,9 +43,19 @@ export interface BriefReport {
   readonly support: Support
   /** The limits on the memory of the process. */
   readonly memory: MemoryLimits | undefined
+  /** Whether these limits apply only to the process itself (memory-guard.ts). */
+  readonly isGuest: boolean
   /** Hashes of the process's copy of the store, by which processes notice that their copies differ. */
   readonly hashes: readonly IndexedHash[]
 }
+
+/**
+ * The field `memory` as it is stored. A guest reports that it has no limits, and puts its real limits into `ofGuest`. So
+ * even a reader that does not know of guests ignores these limits.
+ */
+export type ReportedMemory = MemoryLimits & { readonly ofGuest?: MemoryLimits | undefined }
+
+type StoredBrief = Omit<BriefReport, 'memory' | 'isGuest'> & { readonly memory: ReportedMemory | undefined }
 
 export interface ListedProcess {
   readonly id: string
@@ -128,19 +138,20 @@ function byPosition(groups: Groups): (position: number) => string {
 
 function parseBrief(text: string): BriefReport | undefined {
   try {
-    return checkedBrief(JSON.parse(text) as BriefReport)
+    return checkedBrief(JSON.parse(text) as StoredBrief)
   } catch {
     return undefined
   }
 }
 
 /** Returns just the fields of a `BriefReport`. Throws if they do not have the expected shape. */
-export function checkedBrief({ place, support, memory, hashes }: BriefReport): BriefReport {
+export function checkedBrief({ place, support, memory: reported, hashes }: StoredBrief): BriefReport {
+  const memory = reported?.ofGuest ?? reported
   const isSound =
     typeof place.host === 'string' &&
     [support.bounds, support.settings].every((record) => typeof record === 'object') &&
     [support.slices, hashes, ...hashes].every((list) => Array.isArray(list)) &&
     (memory === undefined || isMemoryLimits(memory))
   if (!isSound) throw new TypeError('expected the report of a process')
-  return { place, support, memory, hashes }
+  return { place, support, memory, isGuest: memory !== reported, hashes }
 }

@@ -26,7 +26,14 @@ import { succeeds } from '../../engine/helpers/succeeds.ts'
 import { isTooOld, tooOldMessage } from '../../engine/helpers/version.ts'
 import { type Clock, sleep } from '../../core/base/time.ts'
 import { ConcordError, messageOf } from '../../core/errors.ts'
-import { type Settings, activeSlice, checkSettings, isUnused, stateHash } from '../../core/machine/index.ts'
+import {
+  type Settings,
+  activeSlice,
+  checkSettings,
+  isUnused,
+  memoryUse,
+  stateHash,
+} from '../../core/machine/index.ts'
 import { APPLY_VERSION } from '../../core/machine/settings.ts'
 import type { AdminRequest } from '../../engine/node/admin.ts'
 import { MemberQueries } from '../../engine/node/member-checks/member-queries.ts'
@@ -42,6 +49,7 @@ import type { CallDeadline } from '../../engine/node/replicated-log.ts'
 import type { Database } from './connection/database.ts'
 import { HeartbeatSchedule, SOON_MS } from './heartbeat-schedule.ts'
 import type { Position } from './log-table.ts'
+import type { MemoryGuard } from './memory-guard.ts'
 import { type Place, type Report, digest } from './process-report.ts'
 import { type Need, type Phase, ProcessRoster, hasRow, nameOf } from './process-roster.ts'
 import type { ListedProcess } from './process-summary.ts'
@@ -77,6 +85,7 @@ export class Processes implements OtherMembers {
 
   readonly #node: NodeState
   readonly #clock: Clock
+  readonly #memoryGuard: MemoryGuard
   readonly #table: ProcessTable
   readonly #hashes: StateHashes
   /** The questions that this process announces, each with the monotonic time at which its announcement ends. */
@@ -86,13 +95,14 @@ export class Processes implements OtherMembers {
   #isInUpkeep = false
 
   constructor(
-    node: NodeState & { readonly position: Position },
+    node: NodeState & { readonly position: Position; readonly memoryGuard: MemoryGuard },
     start: NodeStart,
     database: Database,
     store: StoreRow,
   ) {
     this.#node = node
     this.#clock = node.ports.clock
+    this.#memoryGuard = node.memoryGuard
     this.#table = new ProcessTable(database, store)
     this.#hashes = new StateHashes(node.id, [start.machine.appliedIndex, stateHash(start.machine)])
     this.queries = new MemberQueries(node, this, start)
@@ -113,13 +123,17 @@ export class Processes implements OtherMembers {
    * Adds this process to the table, and puts the settings of its config into effect unless another process objects.
    *
    * @throws `UNSUPPORTED` - a live process is too old. `PLUGIN_FAILED` - the `configure` of a slice has failed.
-   *   `NOT_READY`, `STOPPED`.
+   *   `MEMORY_FULL` - this process is too small for the data. `NOT_READY`, `STOPPED`.
    */
   join(deadline: CallDeadline): Promise<void> {
     return keepAliveDuring(this.#clock, deadline, this.#join(deadline))
   }
 
   async #join(deadline: CallDeadline): Promise<void> {
+    // The first heartbeat must say whether this process is a guest, or its quota would apply to all for a while.
+    await this.#refreshBy(deadline, 'members')
+    if (this.#node.refusal !== undefined) throw this.#node.refusal
+    this.#memoryGuard.join(memoryUse(this.#node.machine))
     this.#phase = 'joining'
     // Write first, and then read: the counterpart of `#announce`.
     await this.#refreshBy(deadline, 'heartbeat')
@@ -400,15 +414,27 @@ export class Processes implements OtherMembers {
       [...this.#announced.keys()].map((question) => [JSON.stringify(question), question]),
     )
     const announced = [...distinct.values()]
-    return { place, support: { ...support, slices }, state, hashes: this.#hashes.reported, announced }
+    const { isGuest } = this.#memoryGuard
+    return {
+      place,
+      support: { ...support, slices },
+      state,
+      isGuest,
+      hashes: this.#hashes.reported,
+      announced,
+    }
   }
 
   /** Passes the other processes' memory limits on to the node, and checks their state hashes. */
   #learnFrom(others: readonly ListedProcess[]): void {
-    const memoryLimits = others.flatMap(({ id, brief }) =>
-      brief?.memory === undefined ? [] : { name: nameOf(id), limits: brief.memory },
+    const processes = others.flatMap(({ id, liveness, brief }) =>
+      brief?.memory === undefined
+        ? []
+        : { name: nameOf(id), limits: brief.memory, isGuest: brief.isGuest, liveness },
     )
-    this.#node.memory.setOthers(memoryLimits)
+    // A silent process may still be running, so its quota applies. But it may be dead, so it stops no other process.
+    this.#memoryGuard.setOthers(processes.filter(({ liveness }) => liveness === 'live'))
+    this.#node.memory.setOthers(processes.filter(({ isGuest }) => !isGuest))
     this.#compareHashes(others)
   }
 

@@ -254,6 +254,7 @@ export class Rounds {
     this.outbox.giveUp()
     this.#isRequested = true
     const makeRoom = (loadedUse: MemoryUse): void => {
+      node.memoryGuard.check(loadedUse)
       if (!node.machine.isFreed && !fitsBeside(node, loadedUse)) node.applier.freeData()
     }
     const loaded = await node.snapshotLoader

@@ -24,7 +24,6 @@ import {
   revisionAt,
   scan,
 } from '../../../core/machine/index.ts'
-import { withoutOldRecords } from '../../node/quota-reports.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { stoppedError } from '../../node/state-errors.ts'
 import { type Call, checkLocalRead } from '../../calls/options/call-options.ts'
@@ -55,8 +54,7 @@ export class SpaceReads {
       memory: () => {
         const space = this.keyspace()
         const { bytes, heapBytes } = space === undefined ? noUse() : memoryUseOfSpace(space)
-        const running = this.#running()
-        const store = withoutOldRecords(running.status().memory, running.machine)
+        const store = this.#running().memory.statusForPlugins()
         return { usedBytes: bytes, heapUsedBytes: heapBytes, store }
       },
       scan: <T>(options?: ScanOptions) => this.#scanNow<T>(checkRange(options)),

@@ -499,7 +499,7 @@ test('a full store still grants a lock', async (t) => {
   assert.equal(await db.lock('checkout', { value: 'v'.repeat(1000) }, () => 'held'), 'held')
 })
 
-test('the memory quota is that of the smallest process', async (t) => {
+test('a process that starts beside a smaller one keeps to its memory quota', async (t) => {
   const store = newStore(t)
   const small = await store.start('small', { limits: { memoryBytes: 16 * MiB } })
   const large = await store.start('large')
