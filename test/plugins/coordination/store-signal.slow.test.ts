@@ -183,6 +183,7 @@ for (const [kind, openStore] of Object.entries(STORES)) {
     const abort = new AbortController()
     const view = db.with({ signal: abort.signal })
     const [started, mayEnd] = [Promise.withResolvers<HeldLock>(), Promise.withResolvers<void>()]
+    atEnd(t, async () => mayEnd.resolve())
     const section = view.lock('function', { ttl: 2 }, (lock) => (started.resolve(lock), mayEnd.promise))
     const handles = [
       await view.lock('handle', { ttl: 2 }),
