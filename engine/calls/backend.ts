@@ -53,6 +53,12 @@ export class WriteState {
 }
 
 /**
+ * Returns a backend whose postponed writes keep their order only among themselves. A call that reads first gets one,
+ * because its place keeps its order already. In its caller's lane, its slow hooks would hold up unrelated messages.
+ */
+export const withOwnLane = (backend: Backend): Backend => ({ ...backend, lane: {} })
+
+/**
  * Returns the backend for one call of an operation with `passes: 'all'`, such as the renewal of a lock. Its writes are
  * "urgent": they overtake all that still wait in this node, and keep their order only among themselves.
  */

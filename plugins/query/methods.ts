@@ -137,8 +137,9 @@ export interface QueryMethods {
   explain<T = unknown>(query?: Query<T> & QueryOptions): Promise<Explanation>
   /**
    * Deletes the keys that match the selection. The call first finds the keys in up-to-date data, and then deletes them.
-   * A key that someone changes in between is deleted only if it still matches. If you write a matching key through the
-   * same `db` after this call, your write is applied after the deletion.
+   * A key that someone changes in between is deleted only if it still matches. The call sees your earlier writes on the
+   * same `db`. Your later writes wait for it only if the selection is a plain prefix, and they are below that prefix. Any
+   * other selection holds up no write, and spares the keys that are created after it has begun.
    *
    * The keys are deleted in batches of at most `limits.batch` keys (an option in the config). Each batch is atomic, but
    * the call as a whole is not. `timeoutMs` is the time limit for all batches together.

@@ -26,9 +26,10 @@ import { GROUP, preloadKeys } from '../keyspace/preload.ts'
 import type { Machine } from '../machine.ts'
 import { type IndexDefinition, FieldIndex } from './field-index.ts'
 import { setRules } from '../rules.ts'
+import { uniqueIndexKeysOf } from './index-keys.ts'
 import { encode } from '../slices/slice-space.ts'
 import type { Undo } from '../slices/undo.ts'
-import { UniqueIndex } from './unique-index.ts'
+import { type DecodedSlots, UniqueIndex } from './unique-index.ts'
 
 /** The key of an index's fact is this prefix, followed by the index's id. */
 export const INDEX = 'index/'
@@ -312,6 +313,32 @@ function registerIndexes(machine: Machine): void {
 export function indexOf(machine: Machine, owner: string, name: string): FieldIndex | undefined {
   const index = machine.indexes.get(`${owner}/${name}`)
   return index?.building === undefined ? index?.list : undefined
+}
+
+/** A value that a unique index allows only once. */
+interface UniqueValue {
+  /** Tells it from the other values of all indexes. */
+  readonly id: string
+  /** The key that has this value now. */
+  readonly owner: string | undefined
+}
+
+/**
+ * Returns the unique values that a put of `value` to `key` would take.
+ *
+ * @throws if the value cannot be encoded.
+ */
+export function uniqueValuesOf({ indexes, users }: Machine, key: string, value: unknown): UniqueValue[] {
+  const values: UniqueValue[] = []
+  for (const [id, { unique, definition }] of indexes) {
+    if (unique === undefined || !key.startsWith(definition.prefix)) continue
+    const decoded: DecodedSlots = new Map()
+    for (const indexKey of uniqueIndexKeysOf(encode(value), definition)) {
+      const slot = unique.owner(users, indexKey, decoded, () => true)
+      values.push({ id: `${id} ${indexKey}`, owner: slot < 0 ? undefined : keyAt(users, slot) })
+    }
+  }
+  return values
 }
 
 /** The indexes of one slice. */

@@ -1,13 +1,14 @@
 /** Works out what a call reads or writes, and on which keys it has to follow its caller's earlier calls. */
-import type { Touched } from '../../../core/api/operations.ts'
 import type { Key } from '../../../core/api/types.ts'
-import { type Machine, listGuards } from '../../../core/machine/index.ts'
+import { type Machine, listGuards, uniqueValuesOf } from '../../../core/machine/index.ts'
 import type { Call } from '../options/call-options.ts'
 import type { Admission } from '../access/admission.ts'
 import type { Touches } from './overlaps.ts'
 
 /** A key that a call uses. Where a call both reads and writes, a plain string is a key that it writes. */
 export type UsedKey = Key | { readonly key: Key; readonly isRead: true }
+
+export type Put = { readonly key: Key; readonly value?: unknown }
 
 /**
  * Adds what every call reads. It reads the keys of its guards, so that the release of a lock does not pass it. And it
@@ -22,32 +23,24 @@ export function touchesOfCall(touches: Touches, { guard, options: { token } }: C
 }
 
 /**
- * Adds the prefix of each unique index that covers a written key. An earlier write to any key of that index may take
- * or free the value that this call writes, or may depend on the value that this call frees. Returns `touches` itself if
- * no unique index covers a written key.
+ * Adds the values that these puts take in unique indexes, and the keys that have these values now. So a put that gives
+ * Ada's email address to Bob follows the deletion of Ada, but no call on other users.
  */
-export function withUniquePrefixes(touches: Touches, { indexes }: Machine): Touches {
-  if (touches === undefined || indexes.size === 0) return touches
-  const prefixes: Touched[] = []
-  for (const { unique, definition } of indexes.values()) {
-    const { prefix } = definition
-    if (unique !== undefined && touches.some((touched) => writesBelow(touched, prefix)))
-      prefixes.push({ prefix, isRead: true })
+export function withUniqueValues(touches: Touches, machine: Machine, puts: () => readonly Put[]): Touches {
+  if (touches === undefined || machine.indexes.size === 0) return touches
+  try {
+    const values = puts().flatMap(({ key, value }) => uniqueValuesOf(machine, key, value))
+    const owners = values.flatMap(({ owner }) => (owner === undefined ? [] : { key: owner, isRead: true }))
+    return [...touches, ...owners, ...values.map(({ id }) => ({ space: 'unique values', key: id }))]
+  } catch {
+    // The arguments are invalid, which the call itself reports.
+    return touches
   }
-  return prefixes.length === 0 ? touches : [...touches, ...prefixes]
-}
-
-function writesBelow(touched: Key | Touched, indexPrefix: string): boolean {
-  if (typeof touched === 'string') return touched.startsWith(indexPrefix)
-  const { key, prefix, space = '', isRead } = touched
-  if (isRead === true || space !== '') return false
-  if (key !== undefined) return key.startsWith(indexPrefix)
-  return prefix!.startsWith(indexPrefix) || indexPrefix.startsWith(prefix!)
 }
 
 /**
  * Whether deleting this key releases a plugin's record, such as the ticket of a lock or the run of a schedule. Another
- * process then takes over, and must find all that the caller has written before. So such a delete follows all keys.
+ * process then takes over, and must find the caller's earlier plain writes. So such a delete follows them, on any key.
  */
 export const releasesRecord = ({ admission }: { readonly admission: Admission }, key: Key): boolean =>
   admission.values.records.hidesWrite({ op: 'delete', key })
@@ -58,6 +51,9 @@ export const keysOfTxn = (request: unknown): readonly UsedKey[] =>
 
 export const deletedKeysOfTxn = (request: unknown): readonly Key[] =>
   itemsOfTxn(request).flatMap(({ op, key }) => (op === 'delete' ? key : []))
+
+export const putsOfTxn = (request: unknown): readonly Put[] =>
+  itemsOfTxn(request).filter(({ op }) => op === 'put')
 
 /** Returns the comparisons, which have no `op`, and the operations of both branches. */
 function itemsOfTxn(request: unknown): { readonly op?: unknown; readonly key: Key }[] {

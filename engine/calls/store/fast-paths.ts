@@ -28,6 +28,7 @@ import type { Backend } from '../backend.ts'
 import { ABSENT, type Lookup, NO_SLOT, NOT_READY, entryAt, lookUpNow, readAccess } from '../read/read.ts'
 import { memoryIn } from '../../node/read-memory.ts'
 import { noteRevision } from '../read/view-revision.ts'
+import { holdPostponed } from './store-calls.ts'
 import type { StoreContext } from './store-context.ts'
 import { put as proposePut } from '../write/write.ts'
 
@@ -51,9 +52,11 @@ export function fastPut(
   const observer = report ?? unappliedWrite
   let result: Promise<PutResult>
   try {
-    result = proposePut(backend, store.checkReported(put, options, report), key, value, observer)
-    const mayBePostponed = !backend.writeState.postponedWrites.isIdle
-    if (mayBePostponed && store.unfinished !== undefined) result = store.unfinished.write(result)
+    const call = store.checkReported(put, options, report)
+    result = proposePut(backend, call, key, value, observer)
+    const isPostponed = !backend.writeState.postponedWrites.isIdle
+    if (isPostponed)
+      result = holdPostponed(store, { backend, operation: put, call, first: key, second: value }, result)
   } catch (error) {
     result = rejectCall(error, key, observer)
   }

@@ -6,7 +6,7 @@ import { nameKeyIn } from '../../../core/base/arguments.ts'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import type { Call, OptimisticOrder } from '../options/call-options.ts'
 import type { StoreOperation } from './store-operation.ts'
-import type { UsedKey } from '../order/touches.ts'
+import { type Put, type UsedKey, putsOfTxn } from '../order/touches.ts'
 import type { Backend } from '../backend.ts'
 
 export interface MethodCall {
@@ -57,4 +57,11 @@ function copyExpected(call: Call): Call {
 export function touchesOf({ operation, first }: Pick<MethodCall, 'operation' | 'first'>): readonly UsedKey[] {
   const keys = (operation.usedKeys ?? operation.keys)?.(first) ?? []
   return typeof keys === 'string' ? [keys] : keys
+}
+
+/** Returns the values that a call puts. Its arguments are not validated yet, so the result may be malformed. */
+export function putsOf({ operation: { name }, first, second }: MethodCall): readonly Put[] {
+  if (name === 'put' || name === 'putIf') return [{ key: first as Put['key'], value: second }]
+  if (name === 'putMany') return first as readonly Put[]
+  return name === 'txn' ? putsOfTxn(first) : []
 }

@@ -6,7 +6,7 @@ import { channelOfWrites } from '../../helpers/message-keys.ts'
 import type { Call } from '../options/call-options.ts'
 import type { Backend } from '../backend.ts'
 import type { Touches } from '../order/overlaps.ts'
-import { releasesRecord, touchesOfCall, withUniquePrefixes } from '../order/touches.ts'
+import { releasesRecord, touchesOfCall, withUniqueValues } from '../order/touches.ts'
 import type { BareCommand, PendingCommand } from './bare-command.ts'
 import { asPromise } from '../../helpers/maybe-promise.ts'
 import { HELD_CALL_BYTES, type PendingWrite } from '../order/postponed-writes.ts'
@@ -22,17 +22,20 @@ export function pendingOf<R>(
   { writes, reads }: RequestedWrite<R>,
 ): PendingWrite {
   const isMessage = reads.length === 0 && channelOfWrites(writes) !== undefined
+  // Hook functions write through a plugin's store. Such a write must not wait for the write that waits for the hook.
+  const mayComeFromHook = backend.lane === undefined && backend.admission.values.hasWriteHooks
   const holds = (): Touches => {
     if (isMessage) return touchesOfCall(MESSAGES, call)
     const readKeys = reads.map(({ key }) => ({ key: key!, isRead: true }))
-    return touchesOfCall([...writes.map(({ key }) => key), ...readKeys], call)
+    const touches = touchesOfCall([...writes.map(({ key }) => key), ...readKeys], call)
+    if (mayComeFromHook) return touches
+    return withUniqueValues(touches, backend.log.machine, () => writes.filter(({ op }) => op === 'put'))
   }
   const follows = (): Touches => {
-    // Hook functions write through a plugin's store. Such a write must not wait for the write that waits for the hook.
-    if (backend.lane === undefined && backend.admission.values.hasWriteHooks) return holds()
-    if (isMessage || writes.some(({ op, key }) => op === 'delete' && releasesRecord(backend, key)))
-      return undefined
-    return withUniquePrefixes(holds(), backend.log.machine)
+    const isHandOver =
+      isMessage || writes.some(({ op, key }) => op === 'delete' && releasesRecord(backend, key))
+    // A hand-over (order/call-order.ts) follows the postponed writes to all keys.
+    return isHandOver && !mayComeFromHook ? undefined : holds()
   }
   return { call, holds, follows }
 }

@@ -344,22 +344,6 @@ test('an operation with a place may try a lock, but only one without a place may
   assert.equal(result, 'held')
 })
 
-test('a registration ends after the earlier writes to other keys', async (t) => {
-  const late = writing(
-    async ({ store }) => {
-      await store.put('k', 1)
-      await store.put('k', 2)
-      return (await store.entries({ prefix: 'services/' }).toArray()).length
-    },
-    { touches: () => [{ key: 'k' }] },
-  )
-  const db = await nodeWith(t, { late }, { plugins: { coordination: true } })
-  const registration = await db.register('api', { address: 'host:1' })
-  const [listedMeanwhile] = await Promise.all([call(db, 'late'), registration.close()])
-  assert.equal(listedMeanwhile, 1)
-  assert.deepEqual(await db.entries({ prefix: 'services/' }).toArray(), [])
-})
-
 test('limits, locks and pipelined operations share entries of the log with the puts between them', async (t) => {
   const add = writing(({ store }) => store.increment('n'), {
     order: 'pipelined',

@@ -22,8 +22,9 @@ interface Input {
 const INDEX = { name: 'n', prefix: 'u/', path: 'n', unique: true } as const
 const KEYS = ['a/0', 'a/1', 'b/0', 'b/1', 'u/a/0', 'u/a/1', 'u/b/0', 'u/b/1']
 
-/** Indexed keys have only three different values, so that they often collide. */
-const valueFor = (key: string, n: number, ms = 0): Stored => (key.startsWith('u/') ? { n: n % 3, ms } : n)
+/** Each indexed key has values of its own, because an operation is not ordered with the calls on other keys. */
+const valueFor = (key: string, n: number, ms = 0): Stored =>
+  key.startsWith('u/') ? { n: 3 * KEYS.indexOf(key) + (n % 3), ms } : n
 const numberIn = (value: unknown = 0): number => Object(value).n ?? value
 const successor = ({ key, ms }: Input, value: unknown): Stored => valueFor(key, numberIn(value) + 1, ms)
 
@@ -82,8 +83,6 @@ class Model {
   hasIndex = false
 
   put(key: string, value: Stored): Outcome {
-    const others = [...this.values].filter(([other]) => other !== key).map(([, stored]) => stored)
-    if (this.hasIndex && hasDuplicates([...others, value])) return 'NOT_UNIQUE'
     this.values.set(key, value)
     return 'done'
   }
@@ -92,11 +91,6 @@ class Model {
     for (const key of keys) this.values.delete(key)
     return 'done'
   }
-}
-
-function hasDuplicates(values: readonly Stored[]): boolean {
-  const indexed = values.filter((value) => typeof value === 'object')
-  return new Set(indexed.map(({ n }) => n)).size < indexed.length
 }
 
 interface Made {
@@ -120,11 +114,8 @@ function anyCall(db: Store, model: Model, below: RandomInteger): Made {
     writes = [key],
     reads: string[] = [],
   ) => {
-    // A write below the index depends on all keys there.
-    const isIndexed = model.hasIndex && writes.some((written) => written.startsWith('u/'))
-    const indexed = KEYS.filter((other) => isIndexed && other.startsWith('u/'))
     const title = `${name} ${JSON.stringify({ ...given, value })}`
-    return { title, result, expected, writes, reads: [...reads, ...indexed] }
+    return { title, result, expected, writes, reads }
   }
   const anyCopy = (): Made => {
     const name = pick(below, Object.keys(COPIES))
@@ -180,11 +171,9 @@ function anyCall(db: Store, model: Model, below: RandomInteger): Made {
           ),
     () => {
       if (model.hasIndex && below(3) > 0) return anyCopy()
-      const isPossible = !hasDuplicates([...model.values.values()])
-      const isDrop = model.hasIndex
-      model.hasIndex = !isDrop && isPossible
-      if (isDrop) return made('indexes.drop', db.indexes.drop({ name: INDEX.name }), 'done', [])
-      return made('indexes.create', db.indexes.create(INDEX), isPossible ? 'done' : 'NOT_UNIQUE', [])
+      model.hasIndex = !model.hasIndex
+      if (!model.hasIndex) return made('indexes.drop', db.indexes.drop({ name: INDEX.name }), 'done', [])
+      return made('indexes.create', db.indexes.create(INDEX), 'done', [])
     },
   ]
   return pick(below, kinds)()

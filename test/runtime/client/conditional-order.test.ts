@@ -4,7 +4,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { KEY_LOCKS } from '../../../engine/calls/store/internal.ts'
-import { ConcordError, type Store, connect } from '../../../runtime/index.ts'
+import { type Store, connect } from '../../../runtime/index.ts'
 import { KIND } from '../../../runtime/protocol/frames.ts'
 import { stopSystemClock } from '../../support/clock.ts'
 import { RawClient, clientOf, fakeNode, listening } from '../../support/endpoint.ts'
@@ -189,11 +189,10 @@ for (const [laterKey, isRepeated] of [
 const KEYS = ['a', 'b', 'user/1', 'user/2', 'user/3']
 type Model = Map<string, number>
 
-/** Returns a random call, and the result that it has in the model, which it changes. Values below `user/` are unique. */
+/** Returns a random call, and the result that it has in the model, which it changes. */
 function randomCall(chance: RandomInteger, model: Model): [call: (db: Store) => Promise<unknown>, string] {
   const [key, n, wanted] = [pick(chance, KEYS), chance(4), chance(4)]
-  const isTaken = KEYS.some((other) => other !== key && other.startsWith('user/') && model.get(other) === n)
-  const put = (): string => (key.startsWith('user/') && isTaken ? 'refused' : (model.set(key, n), 'ok'))
+  const put = (): string => (model.set(key, n), 'ok')
   const remove = (): string => (model.delete(key), 'ok')
   const current = model.get(key)
   const onlyIf = (holds: boolean, write: () => string): string => {
@@ -220,21 +219,15 @@ function randomCall(chance: RandomInteger, model: Model): [call: (db: Store) => 
 }
 
 async function outcomeOf(call: Promise<unknown>): Promise<string> {
-  try {
-    const { ok, reason, current } = Object(await call)
-    if (ok !== false) return 'ok'
-    return reason === 'changed' ? `changed ${current.value.n}` : reason
-  } catch (error) {
-    if (ConcordError.is(error) && error.code === 'NOT_UNIQUE') return 'refused'
-    throw error
-  }
+  const { ok, reason, current } = Object(await call)
+  if (ok !== false) return 'ok'
+  return reason === 'changed' ? `changed ${current.value.n}` : reason
 }
 
 for (const seed of seeds(50, 3)) {
   test(`unawaited calls of a client have the results of calls made one by one (seed ${seed})`, async (t) => {
     const dir = await temporary(t)
-    const indexes = [{ name: 'n', prefix: 'user/', path: 'n', unique: true }]
-    await fileNode(t, dir, { plugins: { query: { indexes } } })
+    await fileNode(t, dir)
     const db = await clientOf(t, join(dir, 'data'))
     const chance = seededIntegers(seed)
     const model: Model = new Map()

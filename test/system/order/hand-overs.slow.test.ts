@@ -1,6 +1,6 @@
 /**
- * A call that tells another process to take over, or to look at the store, follows all earlier writes of its caller, however
- * long they take. Later writes to other keys do not wait for it.
+ * A call that tells another process to take over, or to look at the store, follows the earlier plain writes of its caller,
+ * however long they take. Later writes to other keys do not wait for it.
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -11,7 +11,7 @@ import { type TestCluster, testCluster } from '../../../runtime/testing/index.ts
 import { call, declared, pluginOf } from '../../engine/plugin-host/surfaces.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 
-/** Holds up the operation `held`, and the hook for every write of a key below `held/`. */
+/** Holds up the operations, and the hook for every write of a key below `held/`. */
 let gate = Promise.withResolvers<void>()
 
 const held = declared({
@@ -20,9 +20,16 @@ const held = declared({
   touches: () => [{ prefix: 'slow/' }],
   run: ({ store }: OperationCall) => gate.promise.then(() => store.put('slow/k', 0)),
 })
+const pipelined = declared({
+  effect: 'write',
+  access: 'store',
+  order: 'pipelined',
+  touches: () => [{ key: 'slow/k' }],
+  run: ({ store }: OperationCall) => store.txn(() => gate.promise),
+})
 const setup = ({ hooks }: Context) =>
   hooks.write.tap(({ writes: [write] }) => (write?.key.startsWith('held/') ? gate.promise : undefined))
-const use = [pluginOf({ held }, 'sample', { setup })]
+const use = [pluginOf({ held, pipelined }, 'sample', { setup })]
 const config = {
   use,
   plugins: { sample: true, query: true, coordination: true, 'event-stream': true },
@@ -30,12 +37,10 @@ const config = {
 
 /** Each ends only after the gate has opened. It returns its promise, the key that it changes, and the new value. */
 const WRITES: Record<string, (db: Store) => [Promise<unknown>, string, unknown]> = {
-  'an operation': (db) => [call(db, 'held'), 'slow/k', 0],
-  'a write in a hook': (db) => [db.put('held/k', 2), 'held/k', 2],
-  deleteWhere: (db) => [db.deleteWhere({ prefix: 'held/' }), 'held/k', undefined],
-  putIf: (db) => [db.putIf('held/k', 2, { expected: 1 }), 'held/k', 2],
-  'a putIf behind an operation': (db) => [
-    Promise.all([call(db, 'held'), db.putIf('slow/k', 2, { expected: 0 })]),
+  'a put in a hook': (db) => [db.put('held/k', 2), 'held/k', 2],
+  'a delete in a hook': (db) => [db.delete('held/k'), 'held/k', undefined],
+  'a put behind an operation that does not read first': (db) => [
+    Promise.all([call(db, 'pipelined'), db.put('slow/k', 2)]),
     'slow/k',
     2,
   ],
@@ -54,6 +59,11 @@ const HAND_OVERS: Record<string, (db: Store, write: () => void) => Promise<unkno
     await elected.promise
     write()
     await election[Symbol.asyncDispose]()
+  },
+  async 'the end of a registration'(db, write) {
+    const registration = await db.register('api', { address: 'host:1' })
+    write()
+    await registration.close()
   },
   async 'the end of a scheduled run'(db, write) {
     const ran = Promise.withResolvers<void>()
@@ -95,7 +105,7 @@ const WORLDS: Record<string, (t: TestContext) => Promise<World>> = {
 
 for (const [kind, start] of Object.entries(WORLDS)) {
   for (const [name, handOver] of Object.entries(HAND_OVERS)) {
-    test(`${name} follows earlier writes and holds up no other, on ${kind}`, async (t) => {
+    test(`${name} follows earlier plain writes and holds up no other, on ${kind}`, async (t) => {
       const { db, cluster } = await start(t)
       const settle = (work: Promise<unknown>) => cluster?.settle(work) ?? work
       atEnd(t, async () => gate.resolve())
@@ -128,4 +138,28 @@ for (const [kind, start] of Object.entries(WORLDS)) {
       }
     })
   }
+
+  test(`the release of a lock waits for every write with its guard, on ${kind}`, async (t) => {
+    const { db, cluster } = await start(t)
+    atEnd(t, async () => gate.resolve())
+    const guardedWrites: ((guarded: Store) => Promise<unknown>)[] = [
+      (guarded) => call(guarded, 'held'),
+      (guarded) => guarded.putIf('held/k', 2, { expected: 1 }),
+      (guarded) => guarded.deleteWhere({ prefix: 'held/' }),
+      (guarded) => guarded.deleteWhere({ prefix: 'held/', suffix: 'k' }),
+      (guarded) => Promise.all([call(db, 'held'), guarded.put('slow/k', 2)]),
+    ]
+    for (const write of guardedWrites) {
+      gate.resolve()
+      await db.put('held/k', 1)
+      const lock = await db.lock('l')
+      gate = Promise.withResolvers()
+      const ending = Promise.all([write(db.with({ guard: lock.guard })), lock.release()])
+      for (let n = 0; n < 5; n++) await db.put('other', n)
+      assert.notEqual(await db.getEntry(lock.guard.key), undefined, String(write))
+      gate.resolve()
+      await (cluster?.settle(ending) ?? ending)
+      assert.equal(await db.getEntry(lock.guard.key), undefined)
+    }
+  })
 }

@@ -1,4 +1,4 @@
-/** Under a unique index, a write to one key can decide the result of a write to another, so these keep their order too. */
+/** Under a unique index, writes to different keys keep their order if one takes a value that the other has or takes. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { type Context, type OperationCall, sleep } from '../../../engine/plugin.ts'
@@ -36,14 +36,16 @@ const start = (t: TestContext, plugins?: object) =>
 const PUTS: Record<string, (db: Store, key: string, n: number) => Promise<unknown>> = {
   put: (db, key, n) => db.put(key, { n }),
   'a put that a hook or compression may delay': (db, key, n) => db.put(key, { n, isSlow: true, text: LARGE }),
+  putMany: (db, key, n) => db.putMany([{ key, value: { n } }]),
+  txn: (db, key, n) => db.txn({ success: [{ op: 'put', key, value: { n } }] }),
   putIf: (db, key, n) => db.putIf(key, { n }, { condition: () => true }),
-  'an operation': (db, key, n) => call(db, 'set', { key, n }),
 }
 /** Each frees the value of a key. */
 const FREES: Record<string, (db: Store, key: string) => Promise<unknown>> = {
   delete: (db, key) => db.delete(key),
   deleteIf: (db, key) => db.deleteIf(key, { condition: () => true }),
   deleteWhere: (db, key) => db.deleteWhere({ prefix: key }),
+  'an operation': (db, key) => call(db, 'set', { key, n: 9 }),
   ...Object.fromEntries(
     Object.entries(PUTS).map(([name, put]) => [name, (db: Store, key: string) => put(db, key, 9)]),
   ),
@@ -85,17 +87,18 @@ for (const plugins of [{}, { hook: true }, { compression: true }]) {
     }
   })
 
-  test(`the earlier write gets a value, also while the index is created or dropped, with ${variant}`, async (t) => {
+  test(`the earlier write gets a value, also before the index is created or dropped, with ${variant}`, async (t) => {
     const db = await start(t, plugins)
     for (const [firstName, first] of Object.entries(PUTS)) {
       for (const [secondName, second] of Object.entries(PUTS)) {
         await reset(db)
-        const outcomes = await outcomesOf(db.indexes.create(INDEX), first(db, 'u/a', 3), second(db, 'u/b', 3))
+        await db.indexes.create(INDEX)
+        const outcomes = await outcomesOf(first(db, 'u/a', 3), second(db, 'u/b', 3))
         outcomes.push(
           ...(await outcomesOf(first(db, 'u/b', 3), db.indexes.drop({ name: 'n' }), second(db, 'u/b', 3))),
           ...(await outcomesOf(first(db, 'u/a', 4), second(db, 'u/b', 4), db.indexes.create(INDEX))),
         )
-        const expected = 'done done NOT_UNIQUE, NOT_UNIQUE done done, done done NOT_UNIQUE'
+        const expected = 'done NOT_UNIQUE, NOT_UNIQUE done done, done done NOT_UNIQUE'
         assert.deepEqual(outcomes, expected.split(/,? /), `${firstName}, ${secondName}`)
       }
     }
@@ -120,15 +123,12 @@ test('a burst of putIf under a unique index shares entries of the log, and keeps
   assert.ok(written < 30, `${written} entries`)
 })
 
-test('only a unique index makes writes to other keys wait, and only under its prefix', async (t) => {
+test('an invalid value under a unique index is reported by its own call', async (t) => {
   const db = await start(t)
-  await Promise.all([db.indexes.create(INDEX), db.indexes.create({ name: 'plain', prefix: 'p/', path: 'n' })])
-  for (const [slowKey, key] of [
-    ['p/a', 'p/b'],
-    ['u/a', 'other'],
-    ['other', 'u/b'],
-  ] as const) {
-    const [slow, later] = await Promise.all([call(db, 'set', { key: slowKey, n: 1 }), db.put(key, { n: 2 })])
-    assert.ok(later.revision < Object(slow).revision, key)
-  }
+  await db.indexes.create(INDEX)
+  const invalid = () => outcomesOf(db.put('u/b', { n: () => 1 } as never), db.putMany([null] as never))
+  const alone = await invalid()
+  const earlier = call(db, 'set', { key: 'u/a', n: 1 })
+  assert.deepEqual(await invalid(), alone)
+  await earlier
 })
