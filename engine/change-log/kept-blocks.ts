@@ -66,6 +66,8 @@ type KeptWriter = Pick<BlockWriter, 'add' | 'isWritten' | 'keep' | 'forget'>
 
 export class KeptBlocks {
   readonly #store: ChangeStore
+  /** The reads from the store that are in progress. All who need a block meanwhile share its read. */
+  readonly #loads = new Map<Block, Promise<Buffer | undefined>>()
   readonly #retention: ChangeRetention
   readonly #writer: KeptWriter
   readonly #failed: (error: Error) => void
@@ -388,10 +390,14 @@ export class KeptBlocks {
   async load(block: Block): Promise<Buffer | undefined> {
     if (block.isInMemory) return block.share()
     if (!this.#blocks.includes(block)) return undefined
+    return this.#loads.getOrInsertComputed(block, () =>
+      this.#read(block).finally(() => this.#loads.delete(block)),
+    )
+  }
+
+  async #read(block: Block): Promise<Buffer | undefined> {
     try {
       const read = await this.#store.read(block)
-      // Another reader has loaded the block meanwhile.
-      if (block.isInMemory) return block.share()
       const bytes = Buffer.from(read.buffer, read.byteOffset, read.byteLength)
       block.hold(bytes)
       this.#writer.keep(block)

@@ -1,8 +1,8 @@
-/** Finds the changes of one key in the bytes of a block, or the block's last batch. */
+/** Finds the changes of one key in the bytes of a block. */
 import type { TimeSlice } from '../../core/base/time.ts'
 import { Writer } from '../../core/codec/bytes.ts'
 import { RecordedReader } from '../../core/machine/index.ts'
-import type { ChangeBatch, LastBatch } from './types.ts'
+import type { ChangeBatch } from './types.ts'
 
 /** The clock is read after about this many changes. */
 const CHANGES_PER_CHECK = 256
@@ -29,19 +29,6 @@ export async function changesOfKey(
     if (slice.isOver) await slice.next()
   }
   return batches.reverse()
-}
-
-/** The last batch after the revision `after`, up to `through`. */
-export function lastBatchIn(
-  bytes: Buffer,
-  { after, through }: { readonly after: number; readonly through: number },
-): LastBatch | undefined {
-  const reader = new RecordedReader(bytes)
-  let last: ChangeBatch | undefined
-  for (let batch = reader.next(); batch !== undefined && batch.revision <= through; batch = reader.next())
-    last = batch
-  if (last === undefined || last.revision <= after) return undefined
-  return { revision: last.revision, clusterTime: last.clusterTime, wallTime: last.wallTime, isKept: true }
 }
 
 /** Records and commands both have a key as its length, followed by its UTF-8. */
