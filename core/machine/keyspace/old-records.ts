@@ -3,14 +3,24 @@
  * and must see them all at one revision. So it "pins" that revision. While a pin exists, keyspace.ts calls `keep`
  * before it changes or removes a record. None of this is replicated: each node keeps records for its own callers.
  *
- * The pins form a list, oldest first. A record is stored only once, in the newest pin that can see it. For example,
- * with pins at the revisions 100 and 120, a replaced record of revision 90 is stored at 120. A reader at 100 finds it
- * by walking along the list. When 120 is released, the record moves to 100, whereas one of revision 110 is freed.
+ * The pins form a list, oldest first. A record is stored only once, and belongs to the newest pin that can see it. For
+ * example, with pins at the revisions 100 and 120, a replaced record of revision 90 belongs to 120. When 120 is
+ * released, the record passes to 100, whereas one of revision 110 is freed.
+ *
+ * Thousands of transactions may be open, each with its own pin. So a read does not walk along the pins, but looks up its
+ * key. And a pin has its records in a heap, so that a release visits only the records that it frees.
  */
+import { type HeapNode, mergeHeaps } from './revision-heap.ts'
 import type { RawRecord } from './values.ts'
 
 /** Memory of a kept record in addition to its key and value. */
-const OVERHEAD_BYTES = 200
+const OVERHEAD_BYTES = 300
+
+interface KeptRecord extends HeapNode<KeptRecord> {
+  readonly record: RawRecord
+  /** The newest pin's revision when the record was replaced or removed. Later pins do not see the record. */
+  readonly seenThrough: number
+}
 
 /** A revision that can still be read. All transactions at this revision share the pin. */
 export interface Pin {
@@ -22,7 +32,8 @@ export interface Pin {
   lastEntryTime: number
   older: Pin | undefined
   newer: Pin | undefined
-  readonly records: Map<string, RawRecord>
+  /** The top of the heap of the records that belong to this pin. */
+  records: KeptRecord | undefined
 }
 
 export class OldRecords {
@@ -33,6 +44,8 @@ export class OldRecords {
   newest: Pin | undefined
   #oldest: Pin | undefined
   #limitBytes = 0
+  /** The kept records of each key, by ascending revision. */
+  readonly #byKey = new Map<string, KeptRecord[]>()
 
   /**
    * Pins the store's present revision, until `release` is called.
@@ -53,7 +66,7 @@ export class OldRecords {
       lastEntryTime: Infinity,
       older,
       newer: undefined,
-      records: new Map(),
+      records: undefined,
     }
     if (older === undefined) this.#oldest = pin
     else older.newer = pin
@@ -78,18 +91,22 @@ export class OldRecords {
 
   /** Keeps a record that is about to change or to be removed, and that `needs` has asked for. */
   keep(record: RawRecord): void {
-    this.newest!.records.set(record.key, record)
+    const pin = this.newest!
+    const { key, revision } = record
+    const kept = { record, revision, seenThrough: pin.revision, left: undefined, right: undefined, rank: 1 }
+    pin.records = mergeHeaps<KeptRecord>(pin.records, kept)
+    const versions = this.#byKey.get(key)
+    if (versions === undefined) this.#byKey.set(key, [kept])
+    else versions.push(kept)
     this.#count(record, 1)
     this.shrinkTo(this.#limitBytes)
   }
 
   /** The record that a key had at a pin, given that its present record is newer or absent. Undefined if it had none. */
   find(pin: Pin, key: string): RawRecord | undefined {
-    for (let at: Pin | undefined = pin; at !== undefined; at = at.newer) {
-      const record = at.records.get(key)
-      if (record !== undefined) return record.revision <= pin.revision ? record : undefined
-    }
-    return undefined
+    const versions = this.#byKey.get(key) ?? []
+    const kept = versions[lastIndexThrough(versions, pin.revision)]
+    return kept !== undefined && pin.revision <= kept.seenThrough ? kept.record : undefined
   }
 
   /** Drops the oldest pins, until the kept records take at most `bytes`. */
@@ -103,17 +120,26 @@ export class OldRecords {
   }
 
   #drop(pin: Pin): void {
-    const { older, newer, records } = pin
-    for (const record of records.values()) {
-      if (older !== undefined && record.revision <= older.revision) older.records.set(record.key, record)
-      else this.#count(record, -1)
+    const { older, newer } = pin
+    let top = pin.records
+    while (top !== undefined && (older === undefined || top.revision > older.revision)) {
+      this.#free(top)
+      top = mergeHeaps(top.left, top.right)
     }
-    records.clear()
+    if (older !== undefined) older.records = mergeHeaps(older.records, top)
     if (older === undefined) this.#oldest = newer
     else older.newer = newer
     if (newer === undefined) this.newest = older
     else newer.older = older
-    Object.assign(pin, { owner: undefined, older: undefined, newer: undefined })
+    Object.assign(pin, { owner: undefined, older: undefined, newer: undefined, records: undefined })
+  }
+
+  #free(kept: KeptRecord): void {
+    const { record } = kept
+    const versions = this.#byKey.get(record.key)!
+    if (versions.length === 1) this.#byKey.delete(record.key)
+    else versions.splice(versions.lastIndexOf(kept, lastIndexThrough(versions, kept.revision)), 1)
+    this.#count(record, -1)
   }
 
   #count({ key, envelope: { content } }: RawRecord, sign: 1 | -1): void {
@@ -121,4 +147,15 @@ export class OldRecords {
     this.bytes += sign * (fixedBytes + content.length)
     this.heapBytes += sign * (fixedBytes + (typeof content === 'string' ? content.length : 0))
   }
+}
+
+/** The position of the last record up to this revision, or -1. */
+function lastIndexThrough(versions: readonly KeptRecord[], revision: number): number {
+  let low = 0
+  for (let high = versions.length; low < high;) {
+    const middle = (low + high) >>> 1
+    if (versions[middle]!.revision <= revision) low = middle + 1
+    else high = middle
+  }
+  return low - 1
 }
