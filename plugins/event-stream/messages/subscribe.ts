@@ -59,7 +59,7 @@ export async function subscribe(
   const subscriber = new Subscriber(
     pattern,
     after ?? newest,
-    { handler, onMissed, onError, log: ctx.log },
+    { handler, onMissed, onError, log: ctx.log, clock: ctx.clock },
     hub,
   )
   const close = (): void => subscriber.end()
