@@ -20,7 +20,7 @@ import type { Outcome } from '../../core/errors.ts'
 import { type Guards, listGuards } from '../../core/machine/index.ts'
 import type { Touches } from '../../engine/calls/order/overlaps.ts'
 import { keyOperations } from '../../engine/calls/store/key-operations.ts'
-import { touchesOf } from '../../engine/calls/store/method-call.ts'
+import { itemsOf, touchesOf } from '../../engine/calls/store/method-call.ts'
 import type { RequestHead } from '../protocol/messages.ts'
 import { isMessageOrRelease, mayBeRecord } from './operation-keys.ts'
 import type { ClientRequest } from './request.ts'
@@ -125,7 +125,9 @@ function orderOf({ head, operationKeys }: ClientRequest): OrderOfWrite {
   if (operation === undefined) return { touches: undefined, followsPlainWrites: true }
   // The first argument has the keys, and is in the head under the name of its parameter.
   const first = head[Object.keys(operation.params)[0]!]
-  const followsPlainWrites = operation.deletedKeys?.(first).some(mayBeRecord) === true
+  const followsPlainWrites = itemsOf({ operation, first }).some(
+    ({ op, key }) => op === 'delete' && mayBeRecord(key),
+  )
   return { touches: touchesOf({ operation, first }), followsPlainWrites }
 }
 

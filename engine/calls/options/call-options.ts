@@ -118,8 +118,6 @@ export interface OptimisticOrder {
 export interface WaitToRead {
   /** Waits until certain writes to these keys have ended. Returns undefined if they have. Rejects like `TimedWaits.add`. */
   (keys: readonly Key[]): Promise<void> | undefined
-  /** Whether one of those writes, to any key, is still in progress. */
-  isPending(): boolean
   /** The keys of each of those writes that is still in progress. Undefined stands for all keys. */
   pending(): readonly (readonly (Key | Touched)[] | undefined)[]
 }

@@ -8,7 +8,8 @@ import type { Touches } from './overlaps.ts'
 /** A key that a call uses. Where a call both reads and writes, a plain string is a key that it writes. */
 export type UsedKey = Key | { readonly key: Key; readonly isRead: true }
 
-export type Put = { readonly key: Key; readonly value?: unknown }
+/** A write, or a part of a transaction, that may not be validated yet. */
+export type KeyItem = { readonly op?: unknown; readonly key: Key; readonly value?: unknown }
 
 /**
  * Adds what every call reads. It reads the keys of its guards, so that the release of a lock does not pass it. And it
@@ -23,40 +24,35 @@ export function touchesOfCall(touches: Touches, { guard, options: { token } }: C
 }
 
 /**
- * Adds the values that these puts take in unique indexes, and the keys that have these values now. So a put that gives
- * Ada's email address to Bob follows the deletion of Ada, but no call on other users.
+ * Adds the values that a call's puts take in unique indexes, and the keys that have these values now. So a put that
+ * gives Ada's email address to Bob follows the deletion of Ada, but no call on other users.
  */
-export function withUniqueValues(touches: Touches, machine: Machine, puts: () => readonly Put[]): Touches {
+export function withUniqueValues(touches: Touches, machine: Machine, items: readonly KeyItem[]): Touches {
   if (touches === undefined || machine.indexes.size === 0) return touches
   try {
-    const values = puts().flatMap(({ key, value }) => uniqueValuesOf(machine, key, value))
+    const puts = items.filter(({ op }) => op === 'put')
+    const values = puts.flatMap(({ key, value }) => uniqueValuesOf(machine, key, value))
     const owners = values.flatMap(({ owner }) => (owner === undefined ? [] : { key: owner, isRead: true }))
     return [...touches, ...owners, ...values.map(({ id }) => ({ space: 'unique values', key: id }))]
   } catch {
-    // The arguments are invalid, which the call itself reports.
+    // A value is invalid, which the call itself reports.
     return touches
   }
 }
 
 /**
- * Whether deleting this key releases a plugin's record, such as the ticket of a lock or the run of a schedule. Another
- * process then takes over, and must find the caller's earlier plain writes. So such a delete follows them, on any key.
+ * Whether a call deletes a plugin's record, such as the ticket of a lock or the run of a schedule. Such a call is a
+ * hand-over (call-order.ts), because another process then takes over.
  */
-export const releasesRecord = ({ admission }: { readonly admission: Admission }, key: Key): boolean =>
-  admission.values.records.hidesWrite({ op: 'delete', key })
+export const releasesRecord = (admission: Admission, items: readonly KeyItem[]): boolean =>
+  items.some(({ op, key }) => op === 'delete' && admission.values.records.hidesWrite({ op, key }))
 
 /** Returns the keys that a `TxnRequest` reads and writes. It is not validated yet, so this ignores what is malformed. */
 export const keysOfTxn = (request: unknown): readonly UsedKey[] =>
   itemsOfTxn(request).map(({ op, key }) => (op === undefined || op === 'get' ? { key, isRead: true } : key))
 
-export const deletedKeysOfTxn = (request: unknown): readonly Key[] =>
-  itemsOfTxn(request).flatMap(({ op, key }) => (op === 'delete' ? key : []))
-
-export const putsOfTxn = (request: unknown): readonly Put[] =>
-  itemsOfTxn(request).filter(({ op }) => op === 'put')
-
 /** Returns the comparisons, which have no `op`, and the operations of both branches. */
-function itemsOfTxn(request: unknown): { readonly op?: unknown; readonly key: Key }[] {
+export function itemsOfTxn(request: unknown): KeyItem[] {
   const { compare, success, failure } = Object(request) as Record<string, unknown>
   const items = []
   for (const list of [compare, success, failure])

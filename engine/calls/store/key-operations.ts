@@ -27,7 +27,7 @@ import { checkBy, checkTxn } from '../txn/conditions.ts'
 import { type OpResult, encodeBatch } from '../../../core/machine/index.ts'
 import { type StoreOperation, storeOperation } from './store-operation.ts'
 import type { Backend } from '../backend.ts'
-import { deletedKeysOfTxn, keysOfTxn } from '../order/touches.ts'
+import { keysOfTxn } from '../order/touches.ts'
 import { entryOf, readAccess, readMany, readOne, valueOf } from '../read/read.ts'
 import { commitJudged, recall, writeIf } from '../txn/conditional.ts'
 import { wantsEntries } from '../read/entry-reads.ts'
@@ -166,7 +166,6 @@ export const txn = storeOperation<TxnRequest>({
   effect: 'write',
   result: 'txn',
   usedKeys: keysOfTxn,
-  deletedKeys: deletedKeysOfTxn,
   hasWrites: isWritingTxn,
   check: (_, request) => void checkTxn(request, Infinity),
   run: (backend, call, request) => commitTxn(backend, 'txn', request, call),
@@ -182,7 +181,6 @@ export const keyOperations: readonly StoreOperation[] = [
   storeOperation<Key>({
     name: 'delete',
     keys: keyIn,
-    deletedKeys: (name) => (typeof name === 'string' ? [name] : []),
     params: { key },
     options: OPTIONS.write,
     effect: 'write',

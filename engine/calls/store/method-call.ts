@@ -6,7 +6,7 @@ import { nameKeyIn } from '../../../core/base/arguments.ts'
 import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import type { Call, OptimisticOrder } from '../options/call-options.ts'
 import type { StoreOperation } from './store-operation.ts'
-import { type Put, type UsedKey, putsOfTxn } from '../order/touches.ts'
+import { type KeyItem, type UsedKey, itemsOfTxn } from '../order/touches.ts'
 import type { Backend } from '../backend.ts'
 
 export interface MethodCall {
@@ -59,9 +59,15 @@ export function touchesOf({ operation, first }: Pick<MethodCall, 'operation' | '
   return typeof keys === 'string' ? [keys] : keys
 }
 
-/** Returns the values that a call puts. Its arguments are not validated yet, so the result may be malformed. */
-export function putsOf({ operation: { name }, first, second }: MethodCall): readonly Put[] {
-  if (name === 'put' || name === 'putIf') return [{ key: first as Put['key'], value: second }]
-  if (name === 'putMany') return first as readonly Put[]
-  return name === 'txn' ? putsOfTxn(first) : []
+/** Returns a call's puts and deletes, as far as they can widen its order. It ignores malformed arguments. */
+export function itemsOf(
+  method: Pick<MethodCall, 'operation' | 'first'> & Partial<MethodCall>,
+): readonly KeyItem[] {
+  const { first, second } = method
+  const { name } = method.operation
+  if (name === 'txn') return itemsOfTxn(first)
+  if (name === 'putMany' && Array.isArray(first))
+    return first.map((item) => ({ op: 'put', key: item?.key, value: item?.value }))
+  if (typeof first !== 'string') return []
+  return [{ op: name === 'putIf' ? 'put' : name, key: first, value: second }]
 }

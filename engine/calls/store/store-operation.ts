@@ -58,8 +58,6 @@ export interface StoreOperation {
   keys?(this: void, first: unknown): Key | readonly Key[] | undefined
   /** Replaces `keys` in the order of calls, for a call that reads some keys and writes others. Accepts anything. */
   readonly usedKeys?: (first: unknown) => readonly UsedKey[]
-  /** The keys that a call deletes, for the order of calls. Accepts anything. */
-  readonly deletedKeys?: (first: unknown) => readonly Key[]
   /** Whether a call with the effect `write` contains a write. By default it does. Accepts anything. */
   readonly hasWrites?: (first: unknown) => boolean
   /** The object of a call that has no keys, in the same way. */

@@ -29,11 +29,10 @@ export function pendingOf<R>(
     const readKeys = reads.map(({ key }) => ({ key: key!, isRead: true }))
     const touches = touchesOfCall([...writes.map(({ key }) => key), ...readKeys], call)
     if (mayComeFromHook) return touches
-    return withUniqueValues(touches, backend.log.machine, () => writes.filter(({ op }) => op === 'put'))
+    return withUniqueValues(touches, backend.log.machine, writes)
   }
   const follows = (): Touches => {
-    const isHandOver =
-      isMessage || writes.some(({ op, key }) => op === 'delete' && releasesRecord(backend, key))
+    const isHandOver = isMessage || releasesRecord(backend.admission, writes)
     // A hand-over (order/call-order.ts) follows the postponed writes to all keys.
     return isHandOver && !mayComeFromHook ? undefined : holds()
   }

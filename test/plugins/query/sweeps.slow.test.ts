@@ -6,7 +6,7 @@ import type { Context } from '../../../engine/plugin.ts'
 import { type Config, type Store, connect } from '../../../runtime/index.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { pluginOf } from '../../engine/plugin-host/surfaces.ts'
-import { atEnd, fileNode, temporary } from '../../support/node.ts'
+import { anotherCaller, atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
 
 const OLD = { year: 2025 }
 const FILTERS = {
@@ -76,7 +76,12 @@ for (const [kind, start] of Object.entries(STORES)) {
       }
     }
   })
+}
 
+/** The store of HTTP requests keeps no order of operations, like this one. */
+const unordered = async (t: TestContext, config: Config) => anotherCaller(await memoryNode(t, config))
+
+for (const [kind, start] of Object.entries({ ...STORES, 'a store without an order': unordered })) {
   test(`a deletion by a filter tests a changed key again, and spares one that was created again, on ${kind}`, async (t) => {
     const db = await start(t, { use, plugins: { query: true, hook: true } } as Config)
     for (const [name, filter] of Object.entries(FILTERS)) {
@@ -98,7 +103,9 @@ for (const [kind, start] of Object.entries(STORES)) {
       assert.equal(deleted, name === 'where' ? 3 : 4, name)
     }
   })
+}
 
+for (const [kind, start] of Object.entries(STORES)) {
   test(`a deletion by a filter sees an earlier put that a hook has postponed, on ${kind}`, async (t) => {
     const db = await start(t, { use, plugins: { query: true, hook: true } } as Config)
     const hook = Promise.withResolvers<void>()
