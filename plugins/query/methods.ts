@@ -138,11 +138,11 @@ export interface QueryMethods {
   /**
    * Deletes the keys that match the selection. The call first finds the keys in up-to-date data, and then deletes them.
    * A key that someone changes in between is deleted only if it still matches. The call sees your earlier writes on the
-   * same `db`. Your later writes wait for it only if the selection is a plain prefix, and they are below that prefix. Any
-   * other selection holds up no write, and spares the keys that are created after it has begun.
+   * same `db`. If you select only by `prefix`, your later writes below that prefix wait for the deletion. With a filter
+   * such as `where`, `glob` or `range`, they go on beside it, and the keys that they create are spared.
    *
-   * The keys are deleted in batches of at most `limits.batch` keys (an option in the config). Each batch is atomic, but
-   * the call as a whole is not. `timeoutMs` is the time limit for all batches together.
+   * The keys are deleted in batches of at most `limits.batch` keys (an option in the config), so the call is not
+   * atomic. `timeoutMs` is the time limit for all batches together.
    *
    * With access control on, you need the permission `delete` on the selection's `prefix`. If you select with a `glob`
    * such as `logs/*.tmp`, you need it on `logs/`, the part before the first `*`. Keys that you may not read are not

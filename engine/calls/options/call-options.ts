@@ -119,7 +119,7 @@ export interface WaitToRead {
   /** Waits until certain writes to these keys have ended. Returns undefined if they have. Rejects like `TimedWaits.add`. */
   (keys: readonly Key[]): Promise<void> | undefined
   /** The keys of each of those writes that is still in progress. Undefined stands for all keys. */
-  pending(): readonly (readonly (Key | Touched)[] | undefined)[]
+  pending(): IteratorObject<readonly (Key | Touched)[] | undefined>
 }
 
 /** What is known of a call before its options are validated, if events are to report the call. */

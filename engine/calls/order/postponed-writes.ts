@@ -67,10 +67,14 @@ export class PostponedWrites {
     return this.#total
   }
 
+  /** The postponed writes of this call's caller. Undefined if there are none. */
+  laneOf(origin: Origin, call: Call): Overlaps | undefined {
+    return this.isIdle ? undefined : this.#lanes.get(callerIdOf(origin, call))
+  }
+
   /** Whether the write has to follow a postponed one. */
   mustWait(origin: Origin, write: PendingWrite): boolean {
-    if (this.isIdle) return false
-    return this.#lanes.get(callerIdOf(origin, write.call))?.overlaps(write.follows()) === true
+    return this.laneOf(origin, write.call)?.overlaps(write.follows()) === true
   }
 
   /**

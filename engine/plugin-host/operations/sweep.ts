@@ -7,8 +7,8 @@
  * together, before the sweep can look. It must find a, but not b. So the sweep proposes an empty transaction between
  * them, which gives it the revision of the store at that point of the log. Its scans skip the keys that were created later.
  *
- * If an earlier call on the range has not proposed its writes yet, no such point exists. The sweep then begins when
- * that call has ended, and finds all keys that exist by then.
+ * An earlier call that has not proposed its writes yet will make them after that point. So the sweep notes the keys that
+ * such calls may write, and never skips those.
  */
 import type { ScannedRecord, Touched } from '../../../core/api/operations.ts'
 import type { Revision } from '../../../core/api/types.ts'
@@ -17,7 +17,7 @@ import type { Admitted } from '../../calls/access/admission.ts'
 import type { Backend } from '../../calls/backend.ts'
 import type { Call } from '../../calls/options/call-options.ts'
 import type { CallOrder } from '../../calls/order/call-order.ts'
-import type { Touches } from '../../calls/order/overlaps.ts'
+import { Overlaps, type Touches } from '../../calls/order/overlaps.ts'
 import { linearizable } from '../../calls/txn/txn.ts'
 import { proposeWrites } from '../../calls/write/propose-write.ts'
 import { NO_ACCESS, type RequestedWrite } from '../../calls/write/requested-write.ts'
@@ -43,22 +43,20 @@ export class Sweep {
   beginning: Promise<void> | undefined
   readonly #backend: Backend
   readonly #call: Call
-  /** Whether the caller's earlier writes to the range were all proposed when the call was made. */
-  readonly #areEarlierWritesProposed: boolean
+  /** The keys of the caller's earlier writes that were not proposed yet when the call was made. */
+  readonly #lateWrites = new Overlaps()
   /** The revision of the store when the sweep began. Undefined if it begins only with its scan. */
   #beganAt: Revision | undefined
 
   constructor(backend: Backend, call: Call, touches: Touches, order: CallOrder) {
     this.#backend = backend
     this.#call = call
-    const write = { call, holds: () => touches, follows: () => touches }
-    this.#areEarlierWritesProposed =
-      !order.mustWait(touches) && !backend.writeState.postponedWrites.mustWait(backend, write)
+    for (const holds of [order.unproposed, backend.writeState.postponedWrites.laneOf(backend, call)])
+      if (holds?.overlaps(touches) === true) for (const keys of holds.touches()) this.#lateWrites.hold(keys)
   }
 
   /** @param areEarlierWritesApplied whether the caller's earlier writes to the range had ended when the call was made. */
   begin(admitted: Admitted, areEarlierWritesApplied: boolean): void {
-    if (!this.#areEarlierWritesProposed) return
     const { log } = this.#backend
     if (areEarlierWritesApplied && log.canReadNow(linearizable(this.#call).consistency))
       this.#beganAt = log.machine.revision
@@ -78,8 +76,12 @@ export class Sweep {
   withoutNewKeys<T>(pick: PickRecord<T>): PickRecord<T> {
     const beganAt = this.#beganAt
     if (beganAt === undefined) return pick
-    // A key that has not changed since is not new, and that test needs no entry.
-    return (record) =>
-      record.revision > beganAt && record.entry(false).createRevision > beganAt ? undefined : pick(record)
+    return (record) => {
+      // A key that has not changed since is not new, and that test needs no entry.
+      const isNew = record.revision > beganAt && record.entry(false).createRevision > beganAt
+      return isNew && !this.#lateWrites.overlaps([{ key: record.key, isRead: true }])
+        ? undefined
+        : pick(record)
+    }
   }
 }

@@ -106,14 +106,33 @@ for (const [kind, start] of Object.entries({ ...STORES, 'a store without an orde
 }
 
 for (const [kind, start] of Object.entries(STORES)) {
-  test(`a deletion by a filter sees an earlier put that a hook has postponed, on ${kind}`, async (t) => {
+  test(`a deletion by a filter sees earlier writes that wait, and spares the keys that are created meanwhile, on ${kind}`, async (t) => {
     const db = await start(t, { use, plugins: { query: true, hook: true } } as Config)
     const hook = Promise.withResolvers<void>()
     beforeWrite = () => hook.promise
-    const calls = [db.put('s/slow', OLD), db.deleteWhere(FILTERS.where)]
-    await db.put('s/live', { year: 2026 })
+    const calls = [
+      db.put('s/slow', OLD),
+      db.putIf('s/slow', OLD, { expected: OLD }),
+      db.putMany([
+        { key: 's/slow', value: OLD },
+        { key: 's/behind', value: OLD },
+      ]),
+      db.deleteWhere(FILTERS.where),
+    ]
+    await db.put('s/later', OLD)
     hook.resolve()
     await Promise.all(calls)
-    assert.deepEqual(await keysIn(db), ['s/live'])
+    assert.deepEqual(await keysIn(db), ['s/later'])
   })
 }
+
+test('a deletion by a filter holds up neither the revocation of another token nor the calls after it', async (t) => {
+  const plugins = { query: true, hook: true, auth: { embedded: 'trusted' } }
+  const node = await member(t, { use, plugins } as Config, true)
+  const db = node.with({ token: (await node.tokens.create({ name: 'app', roles: ['admin'] })).token })
+  const { id } = await db.tokens.create({ name: 'visitor', roles: ['viewer'] })
+  await fill(db, 's/a', 's/b')
+  beforeWrite = () => Promise.all([db.tokens.revoke({ id }), db.put('orders/1', 1)])
+  assert.equal((await db.deleteWhere({ ...FILTERS.glob, timeoutMs: 60_000 })).deleted, 2)
+  assert.equal(await db.get('orders/1'), 1)
+})

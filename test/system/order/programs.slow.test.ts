@@ -88,13 +88,7 @@ async function run(db: Store, seed: number, isAwaited: boolean): Promise<string[
     if (isAwaited) await calls.at(-1)
   }
   const results = await Promise.all(calls)
-  const revisions = results.map((result): number | undefined => Object(result).revision)
-  const lines = titles.map((title, at) => {
-    const isEarly =
-      title.startsWith('pub') &&
-      titles.slice(0, at).some((earlier, i) => earlier.startsWith('put') && revisions[i]! > revisions[at]!)
-    return `${title}: ${textOf(results[at])}${isEarly ? ', before an earlier put' : ''}`
-  })
+  const lines = titles.map((title, at) => `${title}: ${textOf(results[at])}`)
   return [...lines, textOf(await scene.finish())].map((line) => line.replaceAll(scene.id, 'run'))
 }
 

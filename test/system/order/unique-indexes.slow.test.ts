@@ -126,7 +126,7 @@ test('a burst of putIf under a unique index shares entries of the log, and keeps
 test('an invalid value under a unique index is reported by its own call', async (t) => {
   const db = await start(t)
   await db.indexes.create(INDEX)
-  const invalid = () => outcomesOf(db.put('u/b', { n: () => 1 } as never), db.putMany([null] as never))
+  const invalid = () => outcomesOf(db.put('u/b', { n: () => 1 }), db.putMany([null] as never))
   const alone = await invalid()
   const earlier = call(db, 'set', { key: 'u/a', n: 1 })
   assert.deepEqual(await invalid(), alone)

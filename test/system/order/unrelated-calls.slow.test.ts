@@ -41,7 +41,14 @@ const indexes = [{ name: 'email', prefix: 'users/', path: 'email', unique: true 
 const config = {
   use,
   timeoutMs: TIMEOUT_MS,
-  plugins: { sample: true, query: { indexes }, coordination: true, 'event-stream': true, cache: true },
+  plugins: {
+    sample: true,
+    query: { indexes },
+    coordination: true,
+    'event-stream': true,
+    cache: true,
+    auth: { embedded: 'trusted' },
+  },
 } as Config
 
 type Calls = Record<string, (db: Store) => Promise<unknown>>
@@ -79,6 +86,8 @@ const SLOW: Calls = {
       }),
     ),
   'a queue for a lock': (db) => several(() => db.lock('hot', () => gate!.pass())),
+  'a guarded deletion of one holder of a semaphore': (db) =>
+    db.lock('pool', { permits: 2 }, ({ guard }) => db.deleteWhere({ prefix: 'users/stuck/', guard })),
   'a slow load of a cache': (db) =>
     several(() => db.cache('c').getOrSet('hot', () => gate!.pass().then(() => 1))),
 }
@@ -86,6 +95,9 @@ const SLOW: Calls = {
 const HAND_OVERS: Calls = {
   publish: (db) => db.publish('chat', 1),
   lock: (db) => db.lock('cart', () => undefined),
+  async semaphore(db) {
+    for (let n = 0; n < 2; n++) await db.lock('pool', { permits: 2, waitMs: 0 }, () => undefined)
+  },
   async elect(db) {
     const elected = Promise.withResolvers<void>()
     const election = await db.elect('leader', { onLeader: () => elected.resolve() })
@@ -149,8 +161,9 @@ const WORLDS: Record<string, (t: TestContext) => Promise<World>> = {
   // A client needs a real socket, and so the real clock.
   async 'through a client'(t) {
     const dir = await temporary(t)
-    await fileNode(t, dir, config)
-    const db = await connect(join(dir, 'data'), { use, timeoutMs: TIMEOUT_MS })
+    const node = await fileNode(t, dir, config)
+    const { token } = await node.tokens.create({ name: 'client', roles: ['admin'] })
+    const db = await connect(join(dir, 'data'), { use, token, timeoutMs: TIMEOUT_MS })
     atEnd(t, () => db.close())
     return { db, settle: (work) => work, nowMs: () => performance.now() }
   },
