@@ -146,8 +146,8 @@ export const ERROR_CODES = {
   /**
    * The write would exceed the quota of the store, which depends on the memory and on the size of the disk volume.
    * Rate limits also fail with this code when their counters have filled their share of the quota. Delete keys, raise
-   * `limits.memoryBytes`, or enlarge the volume. On PostgreSQL, a process that is too small for the data fails with this
-   * code.
+   * `limits.memoryBytes`, or enlarge the volume. On PostgreSQL, a process also fails with this code if its container or
+   * heap cannot hold the data.
    */
   MEMORY_FULL: later,
   /** The store was closed, or its node has stopped. */

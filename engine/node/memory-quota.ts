@@ -81,15 +81,15 @@ export class MemoryQuota {
 
   /**
    * The status by which plugins size their data. It leaves out the old records of transactions. On PostgreSQL, a small
-   * process gets the limits of the larger ones, because it would otherwise evict their caches and past values.
+   * process gets the limits of the larger ones in `store`, because it would otherwise evict their caches and past values.
    */
-  statusForPlugins(): MemoryStatus {
+  statusForPlugins(): { store: MemoryStatus; ownLimits?: MemoryLimits } {
     this.#measure()
     const status = this.#statusOf(this.#free.use)
     const limits = this.#node.memoryGuard?.limitsOfLarger
-    return limits === undefined
-      ? status
-      : { ...usedOf(this.#free.use), ...limits, limitedBy: status.limitedBy }
+    if (limits === undefined) return { store: status }
+    const store = { ...usedOf(this.#free.use), ...limits, limitedBy: status.limitedBy }
+    return { store, ownLimits: this.#limits.inForce }
   }
 
   /** Takes the limits that the other members have reported. */

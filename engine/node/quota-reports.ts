@@ -78,11 +78,8 @@ const REMEDIES = {
   memory: 'more memory (limits.memoryBytes)',
 } as const
 
-/** Names what the member `limitedBy` needs more of. */
-export const moreRoomFor = (status: MemoryStatus): string => REMEDIES[scarcestOf(status)]
-
 const remedyFor = (status: MemoryStatus): string =>
-  `delete keys, or give ${status.limitedBy} ${moreRoomFor(status)}`
+  `delete keys, or give ${status.limitedBy} ${REMEDIES[scarcestOf(status)]}`
 
 /** Returns the warning for the node's log and for `status().unsafe`, or undefined below 80 % of the quota. */
 export function memoryQuotaWarning(status: MemoryStatus): string | undefined {

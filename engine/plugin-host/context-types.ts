@@ -33,7 +33,7 @@ import type {
   Value,
   WriteOptions,
 } from '../../core/api/types.ts'
-import type { MemoryStatus } from '../../core/api/status.ts'
+import type { MemoryLimits, MemoryStatus } from '../../core/api/status.ts'
 import type { PluginTelemetry } from '../../core/telemetry.ts'
 import type { Plugin, PluginName, ServiceOf } from './contract.ts'
 import type { Access, NodeEvents } from '../../core/api/hook-events.ts'
@@ -137,9 +137,13 @@ export interface PluginSpace {
     storeRevision(): Revision
     /**
      * Returns how much memory the plugin's keys use, as the quota counts it. `store` has the usage and the
-     * quotas of the whole store.
+     * quotas of the whole store. On PostgreSQL, a small process beside larger ones also has `ownLimits`, the lower
+     * quotas that apply to its own writes.
      */
-    memory(): Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'> & { readonly store: MemoryStatus }
+    memory(): Pick<MemoryStatus, 'usedBytes' | 'heapUsedBytes'> & {
+      readonly store: MemoryStatus
+      readonly ownLimits?: MemoryLimits
+    }
     scan<T = unknown>(options?: ScanOptions): Iterable<{ readonly key: Key; readonly value: T }>
   }
 }

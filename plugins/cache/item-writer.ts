@@ -75,7 +75,7 @@ export class ItemWriter {
   /** Returns the reason not to propose a set, if there is one. */
   #refusalOf(change: SetChange, tags: readonly string[]): UncachedReason | undefined {
     if (tags.length > MAX_CACHED_TAGS) return 'too_many_tags'
-    if (change.valueBytes > this.#budget.bytes / 2) return 'too_large'
+    if (change.valueBytes > this.#budget.bytesForWrites / 2) return 'too_large'
     if (this.#pendingWeight >= MAX_PENDING.node) return 'burst'
     return undefined
   }

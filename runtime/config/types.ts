@@ -254,7 +254,7 @@ export interface LimitsOptions {
    */
   readonly readBytes?: number | undefined
   /**
-   * The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. On PostgreSQL, a process that starts beside larger ones does not lower their quota, and stops if the data outgrows it. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as half of the memory of the container or machine allows, which leaves the other half to your application. `concord start` counts on all of the memory. (1 048 576 to 1 099 511 627 776; bytes)
+   * The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. On PostgreSQL, the quota of a process that starts beside clearly larger ones limits only its own writes. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as half of the memory of the container or machine allows, which leaves the other half to your application. `concord start` counts on all of the memory. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly memoryBytes?: number | undefined
   /**
@@ -565,7 +565,7 @@ export interface LimitsConfig {
    */
   readonly readBytes?: number | undefined
   /**
-   * The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. On PostgreSQL, a process that starts beside larger ones does not lower their quota, and stops if the data outgrows it. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as half of the memory of the container or machine allows, which leaves the other half to your application. `concord start` counts on all of the memory. (1 048 576 to 1 099 511 627 776; bytes)
+   * The memory quota, which is how much memory keys, values and indexes may use. When the quota is reached, writes that add data are refused with `MEMORY_FULL`. In a cluster, the smallest quota of any member applies. On PostgreSQL, the quota of a process that starts beside clearly larger ones limits only its own writes. A node also lowers its quota if its disk volume is too small for that much data. By default, the quota is as large as half of the memory of the container or machine allows, which leaves the other half to your application. `concord start` counts on all of the memory. (1 048 576 to 1 099 511 627 776; bytes)
    */
   readonly memoryBytes?: number | undefined
   /**

@@ -4,33 +4,48 @@
  *
  * Every process holds all data, so each one normally keeps its writes within the lowest quota of all.
  * A script in a small container would then limit the whole application. So a process becomes a "guest" if, when it
- * joins, its quota is below the quota in force, or below the size of the data. The others ignore the quota of a guest.
- * A guest stays one until it closes, so it does not limit an application that restarts either.
+ * joins, the others are clearly larger or the data is above its quota. The others ignore the quota of a guest. Once
+ * neither reason holds any more, the process stops being a guest, and its quota protects it again.
  *
- * The data can then outgrow a guest, which stops with `MEMORY_FULL` at one of two ceilings:
- *
- * - Its quota plus a margin, but only beside a process that may write that much. So equal processes that are above
- *   their quota still open, and can delete keys.
- * - What its container and its heap can hold. This ceiling applies to every process, also while it starts. The quota
- *   does not apply during the start, because a snapshot may hold keys that later entries of the log delete.
- *
- * For example, an application has a quota of 250 MiB, and a script has 64 MiB. With 100 MiB of data, the script cannot
- * open the store. With 10 MiB it opens as a guest, and stops if the data passes 72 MiB.
+ * The data can outgrow a guest. Above its quota, a guest only refuses its own writes, like any full node. A process
+ * stops, with `MEMORY_FULL`, only if its container or its heap cannot hold the data.
  */
+import { getHeapStatistics } from 'node:v8'
 import type { MemoryLimits } from '../../core/api/status.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { type MemoryUse, addUse } from '../../core/machine/index.ts'
 import { type MemberLimits, fromReport, lowestOf } from '../../engine/node/quota-limits.ts'
-import { describeMemory, exceeds, moreRoomFor, usedOf } from '../../engine/node/quota-reports.ts'
+import { exceeds, inMiB, usedOf } from '../../engine/node/quota-reports.ts'
 
 const MiB = 1024 * 1024
+/** Limits are "clearly larger" above this factor. Equal containers can get slightly different limits. */
+const CLEARLY_LARGER = 1.25
 /** A full store may exceed its quota by the reserves of plugins, and by writes that several processes accept at once. */
 const MARGIN = { share: 1 / 8, leastBytes: MiB } as const
 /** The least margin above `capacityBytes`. In a small container, bursts of writes may exceed an eighth of that limit. */
 const LEAST_HOST_MARGIN_BYTES = 32 * MiB
+/** A container counts as full when the process takes this share of it. */
+const FULL_CONTAINER_SHARE = 0.9
+/** Above this share of its heap, V8 may end the process. */
+const FULL_HEAP_SHARE = 0.8
 
 const withMargin = (bytes: number, leastBytes: number = MARGIN.leastBytes): number =>
   bytes + Math.max(bytes * MARGIN.share, leastBytes)
+
+/** The memory that the process takes. Linux cannot say that while the process is out of file descriptors. */
+function residentBytes(): number {
+  try {
+    return process.memoryUsage.rss()
+  } catch {
+    return 0
+  }
+}
+
+/** The sizes of the container or machine, and of the heap. */
+interface ProcessMemory {
+  readonly availableBytes: number
+  readonly heapBytes: number
+}
 
 /** Another process, with the limits that it has reported. */
 export interface OtherProcess extends MemberLimits {
@@ -40,38 +55,34 @@ export interface OtherProcess extends MemberLimits {
 export class MemoryGuard {
   readonly #name: string
   readonly #limits: MemoryLimits
-  /** The ceiling by the container and the heap. */
-  readonly #hostCeiling: MemoryUse
-  /** The ceiling by the quota. Only a guest has one. */
-  #guestCeilingBytes: number | undefined
-  /** The limits up to which the other processes may write. Undefined unless they are higher than this process's. */
-  #higherLimits: MemoryLimits | undefined
+  readonly #process: ProcessMemory
+  /** The most data that the container and the heap can hold. */
+  readonly #ceiling: MemoryUse
+  #role: 'starting' | 'guest' | 'regular' = 'starting'
+  /** The limits up to which the other processes may write. Undefined if there is no other process. */
+  #limitsOfOthers: MemoryLimits | undefined
 
-  constructor(name: string, limits: MemoryLimits) {
+  constructor(name: string, limits: MemoryLimits, memoryOfProcess: ProcessMemory) {
     this.#name = name
     this.#limits = limits
-    this.#hostCeiling = {
+    this.#process = memoryOfProcess
+    this.#ceiling = {
       bytes: withMargin(limits.capacityBytes, LEAST_HOST_MARGIN_BYTES),
       heapBytes: withMargin(limits.heapQuotaBytes),
     }
   }
 
   get isGuest(): boolean {
-    return this.#guestCeilingBytes !== undefined
+    return this.#role === 'guest'
   }
 
   /** The limits of the larger processes, if this process is a guest beside them. */
   get limitsOfLarger(): MemoryLimits | undefined {
-    return this.isGuest ? this.#higherLimits : undefined
+    return this.isGuest && this.#areOthersLargerBy(1) ? this.#limitsOfOthers : undefined
   }
 
-  /** Takes the limits of the other live processes. */
   setOthers(others: readonly OtherProcess[]): void {
-    const limits = writeLimitsOf(others)
-    const isHigher =
-      limits !== undefined &&
-      (limits.quotaBytes > this.#limits.quotaBytes || limits.heapQuotaBytes > this.#limits.heapQuotaBytes)
-    this.#higherLimits = isHigher ? limits : undefined
+    this.#limitsOfOthers = writeLimitsOf(others)
   }
 
   /**
@@ -80,17 +91,21 @@ export class MemoryGuard {
    * @throws `MEMORY_FULL` - the data is too large already.
    */
   join(use: MemoryUse): void {
-    if (this.#higherLimits === undefined && !exceeds(use, this.#limits)) return
-    const { quotaBytes } = this.#limits
-    this.#checkQuota(use, withMargin(quotaBytes))
-    // If equal processes have opened far above their quota, a larger one that only deletes keys must not stop them.
-    this.#guestCeilingBytes = withMargin(Math.max(quotaBytes, use.bytes))
+    this.#role = this.#hasReasonToBeGuest(use) ? 'guest' : 'regular'
+    this.check(use)
   }
 
-  /** @throws `MEMORY_FULL` - data of this size is above a ceiling. */
+  /** Makes a guest a regular process if it has no more reason to be a guest. Returns whether it did. */
+  promote(use: MemoryUse): boolean {
+    if (!this.isGuest || this.#hasReasonToBeGuest(use)) return false
+    this.#role = 'regular'
+    return true
+  }
+
+  /** @throws `MEMORY_FULL` - this process cannot hold data of this size. */
   check(use: MemoryUse): void {
-    if (this.#guestCeilingBytes !== undefined) this.#checkQuota(use, this.#guestCeilingBytes)
-    this.#checkHost(use)
+    if (this.#outgrowsHeap(use)) throw this.#tooSmall(use, 'heap')
+    if (this.#outgrowsContainer(use)) throw this.#tooSmall(use, 'container')
   }
 
   /**
@@ -100,32 +115,49 @@ export class MemoryGuard {
   checkRestore(oldUse: MemoryUse, newUse: MemoryUse): void {
     const larger = this.limitsOfLarger
     if (larger === undefined) return
-    const mayNotFit = this.#exceedsHost({ bytes: larger.capacityBytes, heapBytes: larger.heapQuotaBytes })
-    if (mayNotFit) this.#checkHost(addUse({ ...oldUse }, newUse))
+    const mayNotFit =
+      larger.capacityBytes > this.#ceiling.bytes || larger.heapQuotaBytes > this.#ceiling.heapBytes
+    if (mayNotFit) this.check(addUse({ ...oldUse }, newUse))
   }
 
-  #checkQuota(use: MemoryUse, ceilingBytes: number): void {
-    const isBesideLarger = this.#higherLimits !== undefined && this.#higherLimits.quotaBytes > ceilingBytes
-    if (isBesideLarger && use.bytes > ceilingBytes) throw this.#tooSmall(use)
+  #hasReasonToBeGuest(use: MemoryUse): boolean {
+    return this.#areOthersLargerBy(CLEARLY_LARGER) || exceeds(use, this.#limits)
   }
 
-  #checkHost(use: MemoryUse): void {
-    if (this.#exceedsHost(use)) throw this.#tooSmall(use)
+  #areOthersLargerBy(factor: number): boolean {
+    if (this.#limitsOfOthers === undefined) return false
+    const { quotaBytes, heapQuotaBytes } = this.#limitsOfOthers
+    return (
+      quotaBytes > this.#limits.quotaBytes * factor || heapQuotaBytes > this.#limits.heapQuotaBytes * factor
+    )
   }
 
-  #exceedsHost({ bytes, heapBytes }: MemoryUse): boolean {
-    return bytes > this.#hostCeiling.bytes || heapBytes > this.#hostCeiling.heapBytes
+  #outgrowsHeap({ heapBytes }: MemoryUse): boolean {
+    if (heapBytes <= this.#ceiling.heapBytes) return false
+    if (this.#role !== 'starting') return true
+    // A snapshot may hold keys that later entries of the log delete. So a start goes on while the heap really has room.
+    return getHeapStatistics().used_heap_size > this.#process.heapBytes * FULL_HEAP_SHARE
   }
 
-  #tooSmall(use: MemoryUse): ConcordError {
-    const details = { ...usedOf(use), ...this.#limits }
-    const status = { ...details, limitedBy: this.#name }
+  #outgrowsContainer({ bytes }: MemoryUse): boolean {
+    if (bytes > this.#ceiling.bytes) return true
+    // The ceiling leaves nothing to the application. Data beyond the quota takes memory that the application may be
+    // using, so measure what is really left.
+    const isOutgrown = bytes > withMargin(this.#limits.quotaBytes) && this.limitsOfLarger !== undefined
+    return isOutgrown && residentBytes() > this.#process.availableBytes * FULL_CONTAINER_SHARE
+  }
+
+  #tooSmall(use: MemoryUse, scarce: 'heap' | 'container'): ConcordError {
+    const problem =
+      scarce === 'heap'
+        ? `keys and indexes take at least ${inMiB(use.heapBytes)} of its heap of ${inMiB(this.#process.heapBytes)}. Give the process a larger heap (--max-old-space-size)`
+        : `the data takes at least ${inMiB(use.bytes)} of the ${inMiB(this.#process.availableBytes)} of its container or machine. Give the process more memory`
     const text =
-      `this process is too small for the store, whose data it must hold: the data takes at least ${describeMemory(status)}. ` +
-      `Give the process ${moreRoomFor(status)}, or use connect() to reach a larger process, because a client holds no data`
+      `this process is too small for the store, whose data it must hold: ${problem}, ` +
+      'or use connect() to reach a larger process, because a client holds no data'
     return new ConcordError('MEMORY_FULL', text, {
       retryable: false,
-      details: { member: this.#name, ...details },
+      details: { member: this.#name, ...usedOf(use), ...this.#limits },
     })
   }
 }

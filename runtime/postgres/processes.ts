@@ -427,14 +427,15 @@ export class Processes implements OtherMembers {
 
   /** Passes the other processes' memory limits on to the node, and checks their state hashes. */
   #learnFrom(others: readonly ListedProcess[]): void {
-    const processes = others.flatMap(({ id, liveness, brief }) =>
-      brief?.memory === undefined
-        ? []
-        : { name: nameOf(id), limits: brief.memory, isGuest: brief.isGuest, liveness },
+    // A silent process may still be running, so its limits count too.
+    const processes = others.flatMap(({ id, brief }) =>
+      brief?.memory === undefined ? [] : { name: nameOf(id), limits: brief.memory, isGuest: brief.isGuest },
     )
-    // A silent process may still be running, so its quota applies. But it may be dead, so it stops no other process.
-    this.#memoryGuard.setOthers(processes.filter(({ liveness }) => liveness === 'live'))
-    this.#node.memory.setOthers(processes.filter(({ isGuest }) => !isGuest))
+    const { machine, memory } = this.#node
+    memory.setOthers(processes.filter(({ isGuest }) => !isGuest))
+    this.#memoryGuard.setOthers(processes)
+    // Freed data is about to be replaced by a snapshot, whose size is not known yet.
+    if (!machine.isFreed && this.#memoryGuard.promote(memoryUse(machine))) this.schedule.hurryFor(0)
     this.#compareHashes(others)
   }
 

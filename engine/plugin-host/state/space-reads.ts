@@ -54,8 +54,7 @@ export class SpaceReads {
       memory: () => {
         const space = this.keyspace()
         const { bytes, heapBytes } = space === undefined ? noUse() : memoryUseOfSpace(space)
-        const store = this.#running().memory.statusForPlugins()
-        return { usedBytes: bytes, heapUsedBytes: heapBytes, store }
+        return { usedBytes: bytes, heapUsedBytes: heapBytes, ...this.#running().memory.statusForPlugins() }
       },
       scan: <T>(options?: ScanOptions) => this.#scanNow<T>(checkRange(options)),
     }
