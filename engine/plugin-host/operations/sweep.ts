@@ -5,7 +5,8 @@
  *
  * Suppose that a caller puts key a, starts a sweep, and puts key b, all without `await`. The two puts may be applied
  * together, before the sweep can look. It must find a, but not b. So the sweep proposes an empty transaction between
- * them, which gives it the revision of the store at that point of the log. Its scans skip the keys that were created later.
+ * them, which gives it the revision of the store at that point of the log. Its scans skip the keys that were
+ * created later.
  *
  * An earlier call that has not proposed its writes yet will make them after that point. So the sweep notes the keys that
  * such calls may write, and never skips those.

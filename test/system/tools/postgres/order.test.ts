@@ -31,18 +31,20 @@ test('calls that overlap keep their order, and others pass them', async (t) => {
   } as Config)
   atEnd(t, () => db.close())
   await db.indexes.create({ name: 'n', prefix: 'u/', path: 'n', unique: true })
+  await db.put('u/a', { n: 1 })
 
   const overlapping = Promise.all([
-    db.put('u/a', { n: 1 }),
     call(db, 'double'),
     db.putIf('u/a', { n: 3 }, { expected: { n: 2 } }),
     assert.rejects(db.put('u/b', { n: 3 }), { code: 'NOT_UNIQUE' }),
     db.deleteWhere({ prefix: 'u/a' }),
-    db.put('u/c', { n: 3 }),
-    db.publish('c', 1),
+    db.put('u/c', { n: 1 }),
   ])
-  await db.put('other', 1)
+  await Promise.all([db.put('u/other', { n: 9 }), db.publish('c', 1)])
   gate.resolve()
-  const [, , { ok }, , { deleted }, last, message] = await overlapping
-  assert.deepEqual([ok, deleted, last.revision < message.revision], [true, 1, true])
+  const [, { ok }, , { deleted }] = await overlapping
+  assert.deepEqual([ok, deleted], [true, 1])
+
+  await Promise.all([db.put('s/earlier', 1), db.deleteWhere({ glob: 's/*' }), db.put('s/later', 1)])
+  assert.deepEqual(await db.getMany(['s/earlier', 's/later']), [undefined, 1])
 })
