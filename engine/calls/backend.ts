@@ -53,8 +53,9 @@ export class WriteState {
 }
 
 /**
- * Returns a backend whose postponed writes keep their order only among themselves. A call that reads first gets one,
- * because its place keeps its order already. In its caller's lane, its slow hooks would hold up unrelated messages.
+ * Returns a backend with a separate queue ("lane") for its postponed writes. A call that reads first gets one, because
+ * `CallOrder` holds its keys until it has ended. A message follows every write in its caller's lane, so without this a
+ * deletion that waits for a slow hook would hold up the messages of other requests.
  */
 export const withOwnLane = (backend: Backend): Backend => ({ ...backend, lane: {} })
 

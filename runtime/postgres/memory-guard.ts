@@ -59,7 +59,7 @@ export class MemoryGuard {
   /** The most data that the container and the heap can hold. */
   readonly #ceiling: MemoryUse
   #role: 'starting' | 'guest' | 'regular' = 'starting'
-  /** The limits up to which the other processes may write. Undefined if there is no other process. */
+  /** The memory limits at which the other nodes refuse writes. Undefined if no other node has the store open. */
   #limitsOfOthers: MemoryLimits | undefined
 
   constructor(name: string, limits: MemoryLimits, memoryOfProcess: ProcessMemory) {
@@ -162,7 +162,10 @@ export class MemoryGuard {
   }
 }
 
-/** The limits up to which these processes may write: the lowest that apply to all, or else those of the largest guest. */
+/**
+ * Returns the memory limits at which these nodes refuse writes. These are the lowest limits of the nodes that are not
+ * guests. If all are guests, they are the limits of the largest guest.
+ */
 function writeLimitsOf(processes: readonly OtherProcess[]): MemoryLimits | undefined {
   const bindingLimits = processes.flatMap(({ limits, isGuest }) => (isGuest ? [] : fromReport(limits)))
   if (bindingLimits.length > 0) return lowestOf(bindingLimits)

@@ -59,7 +59,10 @@ export function touchesOf({ operation, first }: Pick<MethodCall, 'operation' | '
   return typeof keys === 'string' ? [keys] : keys
 }
 
-/** Returns a call's puts and deletes, as far as they can widen its order. It ignores malformed arguments. */
+/**
+ * Lists what a call does to each key, so that the order of calls can find the unique values that it takes and the locks
+ * that it releases. The arguments are not validated yet. The list is empty for `deleteMany` and `touchMany`.
+ */
 export function itemsOf(
   method: Pick<MethodCall, 'operation' | 'first'> & Partial<MethodCall>,
 ): readonly KeyItem[] {
