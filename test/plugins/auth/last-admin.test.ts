@@ -54,11 +54,6 @@ test('a name as id is 400; revoking a missing token succeeds', async (t) => {
     (await call('POST', '/tokens', { name: 'x', grants: [{ prefix: '*', permissions: ['red'] }] })).status,
     400,
   )
-  assert.deepEqual(await auth.can(id, 'write', 'k'), { allowed: true, by: 'role admin', prefix: '' })
-  await assert.rejects(auth.can('nobody', 'read'), {
-    code: 'INVALID_ARGUMENT',
-    message: /no token has the id "nobody"/,
-  })
   const { id: own, token } = await auth.createToken({ name: 'whole', roles: ['admin'] })
   await auth.rotateToken(token)
   await assert.rejects(auth.rotateToken(token), {

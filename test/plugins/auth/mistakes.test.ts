@@ -27,6 +27,16 @@ test('a question about a misspelt permission is refused', async (t) => {
   assert.throws(() => auth.prefixesOf(token, 'wrte' as never), refusal)
 })
 
+test('a question about a token needs its secret, because its id is public', async (t) => {
+  const auth = (await memoryNode(t, { plugins })).plugin('auth')
+  const { id, token } = await auth.bootstrap()
+  assert.deepEqual(await auth.can(token, 'write', 'k'), { allowed: true, by: 'role admin', prefix: '' })
+  for (const text of [id, `token:${id}`, `sk_concord_${id}`, `sk_concord_${id}.${'a'.repeat(43)}`]) {
+    await assert.rejects(auth.can(text, 'admin'), { code: 'INVALID_ARGUMENT' })
+    assert.deepEqual([auth.idOf(text), auth.prefixesOf(text, 'read')], [undefined, []])
+  }
+})
+
 test('the prefix of a typed grant may contain spaces', async (t) => {
   const dir = await temporary(t)
   const db = await fileNode(t, dir, { plugins })
