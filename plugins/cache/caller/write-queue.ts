@@ -2,13 +2,13 @@
  * Paces the sets of caches with `queuesBursts`, so that a burst is stored whole. Libraries make thousands of sets at once for one
  * `setMany`. The writes of one cache start in the order of their calls.
  */
-import { getHeapStatistics } from 'node:v8'
+import { oldGenerationBytes } from '../../../engine/helpers/heap-size.ts'
 import { MAX_PENDING } from '../limits.ts'
 
 /** Limits of the sets that the queue runs at once. They leave room for the caller's other sets. */
 const WINDOW = { sets: 256, weight: MAX_PENDING.caller / 2 } as const
 /** Maximum total weight of the waiting writes. Beyond it they all start, and count as a burst. */
-const MAX_WAITING_WEIGHT = Math.min(256 * 2 ** 20, getHeapStatistics().heap_size_limit / 8)
+const MAX_WAITING_WEIGHT = Math.min(256 * 2 ** 20, oldGenerationBytes() / 8)
 
 export class WriteQueue {
   #waiting: (() => void)[] = []

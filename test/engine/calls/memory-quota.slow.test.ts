@@ -1,13 +1,16 @@
 // The memory quota: what counts, what is refused at the quota and what still works, on one node and on members that differ.
 import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { promisify } from 'node:util'
 import { pino } from 'pino'
 import { checkFits } from '../../../engine/node/large-changes.ts'
 import { definePlugin } from '../../../engine/plugin.ts'
 import { type Config, type ConcordError, type Store, connect } from '../../../runtime/index.ts'
-import { memoryLimits, oldSpaceMiB } from '../../../runtime/lifecycle/memory-limits.ts'
+import { oldSpaceMiB } from '../../../engine/helpers/heap-size.ts'
+import { memoryLimits } from '../../../runtime/lifecycle/memory-limits.ts'
 import { testCluster } from '../../../runtime/testing/index.ts'
 import { until } from '../../support/until.ts'
 import { atEnd, fileNode, memoryNode, temporary } from '../../support/node.ts'
@@ -289,4 +292,22 @@ test('the default quotas follow the container and the heap', () => {
   assert.equal(oldSpaceMiB('--max-old-space-size-percentage=12.5 --max-old-space-size=48', 800 * MiB), 100)
   assert.equal(oldSpaceMiB('--max_old_space_size_percentage "50"', 800 * MiB), 400)
   assert.equal(oldSpaceMiB('--inspect', MiB), undefined)
+})
+
+test('a larger young generation does not raise the heap quota, in a thread either', async () => {
+  const entry = new URL('../../../dist/runtime/index.js', import.meta.url).href
+  const program = `
+    const { open } = await import(${JSON.stringify(entry)})
+    for (const thread of [false, true]) {
+      await using db = await open({ storage: 'memory', thread, log: { level: 'silent' } })
+      console.log((await db.status()).memory.heapQuotaBytes)
+    }`
+  const quotas = async (NODE_OPTIONS: string, ...flags: string[]): Promise<string> => {
+    const args = [...flags, '--input-type=module', '--eval', program]
+    const env = { ...process.env, NODE_OPTIONS }
+    return (await promisify(execFile)(process.execPath, args, { env })).stdout
+  }
+  const expected = `${Math.floor((96 * 0.8 - 32) * MiB)}\n`.repeat(2)
+  assert.equal(await quotas('', '--max-heap-size=192', '--max-semi-space-size=32'), expected)
+  assert.equal(await quotas('--max_semi_space_size=20', '--max-heap-size=192'), expected)
 })

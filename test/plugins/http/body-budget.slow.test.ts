@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { getHeapStatistics } from 'node:v8'
+import { oldGenerationBytes } from '../../../engine/helpers/heap-size.ts'
 import { api, routeOf } from '../../support/http-api.ts'
 import { until } from '../../support/until.ts'
 
@@ -20,7 +20,7 @@ test('bodies that wait together are refused before they fill the heap, and give 
   const items = 3_000_000
   const post = () => call('POST', '/api/v1/wait', { body: `[${'0,'.repeat(items)}0]` })
   const accepted: ReturnType<typeof post>[] = []
-  while (accepted.length < Math.floor(getHeapStatistics().heap_size_limit / 8 / (16 * items + 64))) {
+  while (accepted.length < Math.floor(oldGenerationBytes() / 8 / (16 * items + 64))) {
     accepted.push(post())
     await until('the handler has the body', () => waiting === accepted.length)
   }
