@@ -5,13 +5,13 @@
  * So the size of the result is estimated before it is built. All requests in progress share one budget for it.
  */
 import type { ServerResponse } from 'node:http'
-import { getHeapStatistics } from 'node:v8'
 import type { FastifyRequest } from 'fastify'
+import { oldGenerationBytes } from '../../../engine/helpers/heap-size.ts'
 import { ConcordError, readJson, type Route } from '../../../engine/plugin.ts'
 import { HttpError } from '../problem.ts'
 import { takesBody } from '../routes/field-places.ts'
 import { mediaType } from '../routes/route-call.ts'
-import { decodeBody } from '../routes/body-text.ts'
+import { decodeJson } from '../routes/body-text.ts'
 import { whenClosed } from './response-close.ts'
 
 const MiB = 2 ** 20
@@ -19,7 +19,7 @@ const MiB = 2 ** 20
 const SMALL_LENGTH = 1024
 
 export class BodyReader {
-  readonly #budgetBytes = getHeapStatistics().heap_size_limit / 8
+  readonly #budgetBytes = oldGenerationBytes() / 8
   /** The limit for one body. Even on a large heap, building millions of objects would block the node for seconds. */
   readonly #maxBytes: number
   #heldBytes = 0
@@ -41,8 +41,7 @@ export class BodyReader {
       throw unsupported('Content-Encoding: expected none; send the body uncompressed')
     if (hasStream) return undefined
     const type = mediaType(headers['content-type'])
-    if (type === 'application/json' || !takesBody(route))
-      return this.#parse(decodeBody(bytes!, headers['content-type'], 'json'), response)
+    if (type === 'application/json' || !takesBody(route)) return this.#parse(decodeJson(bytes!), response)
     if (bodyTypes.includes(type)) return bytes
     throw unsupported(`Content-Type: expected ${['application/json', ...bodyTypes].join(' or ')}`)
   }

@@ -72,7 +72,9 @@ test('text comes back unchanged, and is read in its charset or refused', async (
   assert.equal(await put('text/plain; charset=us-ascii', Buffer.from('müller')), 'müller')
   assert.equal(await put('text/plain; charset=utf-16le', Buffer.from('Zoe', 'utf16le')), 'Zoe')
   assert.equal(await put('text/plain; charset=UTF-16', Buffer.from(utf16).swap16()), 'Zoë')
-  assert.equal(await put('application/json; charset=latin1', Buffer.from('{"value":"Ã©"}', 'latin1')), 'Ã©')
+  for (const charset of ['latin1', 'utf-16', 'klingon'])
+    assert.equal(await put(`application/json; charset=${charset}`, Buffer.from('{"value":"é"}')), 'é')
+  assert.equal(await put('application/json; charset=latin1', Buffer.from('{"value":"é"}', 'latin1')), 400)
   assert.equal(await put('application/json', Buffer.from('\ufeff{"value":1}')), 1)
   assert.equal(await put('text/plain', utf16), 400)
   assert.equal(await put('text/plain; charset=klingon', csv), 415)
@@ -80,7 +82,8 @@ test('text comes back unchanged, and is read in its charset or refused', async (
 
 test('a handler that gets bytes is spared a charset or an encoding that it does not expect', async (t) => {
   const listed = { description: 'Honoured.', schema: { type: 'string' } }
-  for (const route of [{ bodyTypes: ['text/csv'] }, { hasStream: true }] as const) {
+  const bodyTypes = ['text/csv', 'application/x-ndjson', 'application/ld+json']
+  for (const route of [{ bodyTypes }, { hasStream: true }] as const) {
     const plain = await withRoute(t, route)
     const aware = await withRoute(t, {
       ...route,
@@ -88,6 +91,8 @@ test('a handler that gets bytes is spared a charset or an encoding that it does 
     })
     for (const [status, headers] of [
       [200, { 'content-type': 'text/csv; charset=UTF-8' }],
+      [200, { 'content-type': 'application/x-ndjson; charset=latin1' }],
+      [200, { 'content-type': 'application/ld+json; charset=latin1' }],
       [415, { 'content-type': 'text/csv; charset=latin1' }],
       [415, { 'content-type': 'text/csv', 'content-encoding': 'gzip' }],
     ] as const) {
