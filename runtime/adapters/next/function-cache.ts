@@ -28,7 +28,8 @@ export class FunctionCache {
     const { builtAt, ...result } = stored
     // A previous deployment may have computed the result from data that is older than the pages of this one.
     if (builtAt < (this.#build()?.startedAt ?? 0)) return undefined
-    if (timestamp() > result.timestamp + this.#lifetimeOf(result) * 1000) return undefined
+    // Between `revalidate` and `expire`, Next.js serves the result and runs the function in the background.
+    if (timestamp() > result.timestamp + result.expire * 1000) return undefined
     return {
       ...result,
       revalidate: freshness === 'stale' ? -1 : result.revalidate,
@@ -49,12 +50,7 @@ export class FunctionCache {
     const value: StoredResult = { ...result, value: await buffer(result.value), builtAt }
     // The label omits the key, which has the arguments of the function: they may be secret.
     const label = `a result of 'use cache' with the tags ${JSON.stringify(tags.slice(0, 5))}`
-    return { value, tags, expire: this.#lifetimeOf(result), ticket, label }
-  }
-
-  /** How long a result may be served, in seconds. The default handler serves a result after `revalidate` only in development. */
-  #lifetimeOf({ revalidate, expire }: Omit<CachedResult, 'value'>): number {
-    return this.#devRun === undefined ? Math.min(revalidate, expire) : expire
+    return { value, tags, expire: result.expire, ticket, label }
   }
 
   #keyFor(key: string): string {

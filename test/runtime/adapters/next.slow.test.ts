@@ -214,6 +214,20 @@ test('a revalidation with a profile makes pages, fetches and results stale on ev
   await until('the profile has expired', async () => (await states())[1] === 'miss')
 })
 
+test("a result of 'use cache' is served until it expires, also after its refresh has failed", async (t) => {
+  const db = await openStore(t)
+  const functions = cacheHandler(() => db)
+  await functions.get('key', [])
+  await functions.set('key', Promise.resolve({ ...result('old'), revalidate: 1, expire: 60 }))
+  let nowMs = performance.now() + 2000
+  t.mock.method(performance, 'now', () => nowMs)
+  await functions.set('key', Promise.reject(new Error('the source is down')))
+  const due = await functions.get('key', [])
+  assert.deepEqual([due?.revalidate, due && (await text(due.value))], [1, 'old'])
+  nowMs += 60_000
+  assert.equal(await functions.get('key', []), undefined)
+})
+
 test('a stale page that Next.js stores again after a failed render has its own tags', async (t) => {
   const db = await openStore(t)
   const request = server(t, () => db)
@@ -264,17 +278,6 @@ test('the props of a page come back as the browser gets them', async (t) => {
     ...value,
     pageData: { link: 'http://a.test/' },
   })
-})
-
-test('a result is not served after its time', async (t) => {
-  const db = await openStore(t)
-  const handler = cacheHandler(() => db)
-  await handler.get('key', [])
-  await handler.set('key', Promise.resolve(result('a')))
-  assert.ok(await handler.get('key', []))
-  const later = performance.now() + 901_000
-  t.mock.method(performance, 'now', () => later)
-  assert.equal(await handler.get('key', []), undefined)
 })
 
 test('a page and a fetch of 2 MB of text are cached, and one warning names each that does not fit', async (t) => {

@@ -26,6 +26,8 @@ const SETTINGS = {
 /** The settings with which Next.js serves the shell of a route after a miss. */
 const SHELL_SETTINGS = { ...SETTINGS, cacheComponents: true, partialPrefetching: true }
 
+const PLAIN_BASE = "const base = { cacheHandlers: { default: import.meta.dirname + '/lasting-handler.js' } }"
+
 /** `shell` has the handler too, and the route of fixtures/next-shell in place of most of the App Router. */
 export async function build(project: string, kind: 'plain' | 'concord' | 'shell'): Promise<Build> {
   cpSync(join(import.meta.dirname, 'fixtures/next-reference'), project, { recursive: true })
@@ -43,7 +45,7 @@ export async function build(project: string, kind: 'plain' | 'concord' | 'shell'
   writeFileSync(join(project, 'store.js'), store)
   const config = join(project, 'next.config.js')
   renameSync(config, join(project, 'manual.config.js'))
-  const base = kind !== 'plain' ? `import base from './manual.config.js'` : 'const base = {}'
+  const base = kind !== 'plain' ? `import base from './manual.config.js'` : PLAIN_BASE
   writeFileSync(
     config,
     `${base}\nexport default { ...base, ...${JSON.stringify(kind === 'shell' ? SHELL_SETTINGS : SETTINGS)} }`,
