@@ -241,6 +241,8 @@ test("a flag with a part that the provider cannot honour gives the caller's defa
     [{ targeting: JSON.stringify(targeting) }, 'PARSE_ERROR'],
     [{ enabled: false }, 'PARSE_ERROR'],
     [{ state: 'OFF' }, 'PARSE_ERROR'],
+    [{ $comment: 'a', variants: { $comment: 'b', on: true }, targeting: { $comment: 'c' } }, 'STATIC'],
+    [{ targeting: { $comment: 'c', ...targeting } }, 'PARSE_ERROR'],
     [{ state: 'DISABLED', targeting }, 'DISABLED'],
     [{ state: 'ENABLED', targeting: {}, description: 'for all' }, 'STATIC'],
   ] as const
