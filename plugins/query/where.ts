@@ -50,7 +50,7 @@ export type Ordered = number | bigint | string | Date | Uint8Array
  * A condition on a value, written as a plain object. It is either a comparison of one field, or a combination of other
  * conditions with `and`, `or` or `not`.
  *
- * An empty `or` matches nothing. An empty `and` is refused, because it would match every value.
+ * An empty `or` matches nothing. An empty `and` matches every value, so a deletion refuses it.
  */
 export type Filter =
   | Comparison
@@ -110,9 +110,6 @@ const not =
 
 function group(name: 'and' | 'or', list: unknown, at: string, budget: Budget): Matcher {
   if (!Array.isArray(list)) throw invalidArgument(`${at}.${name}`, list, 'a list of conditions')
-  // An empty `and` would match all values: a list that has lost its conditions by mistake would select everything.
-  if (name === 'and' && list.length === 0)
-    throw invalidArgument(`${at}.and`, 'an empty list', 'at least one condition', { described: true })
   const inner = list.map((condition, place) => read(condition, `${at}.${name}[${place}]`, budget))
   return name === 'and'
     ? (value, observed) => inner.every((matches) => matches(value, observed))

@@ -155,7 +155,6 @@ describe('invalid conditions are refused', () => {
     [{ path: 'a', in: [new URL('http://a')] }, /^where\.in\[0\]: found an object, expected a value/],
     [{ path: 'a', startsWith: 5 }, /^where\.startsWith: found 5, expected text/],
     [{ path: 'a', exists: 'no' }, /^where\.exists: found "no", expected true or false/],
-    [{ and: [] }, /^where\.and: found an empty list, expected at least one condition/],
     [{ not: [] }, /^where\.not: found an array/],
     [{ or: Array.from({ length: 1000 }, () => ({ path: 'a', eq: 1 })) }, /at most 1000 conditions/],
     [

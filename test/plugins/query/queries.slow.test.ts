@@ -250,6 +250,8 @@ describe('a selection never becomes wider by mistake', () => {
     [{ prefix: 'n/', where: undefined }, /^deleteWhere: where: found undefined/],
     [{ prefix: 'n/', where: { path: 'owner', eq: undefined } }, /^deleteWhere: where\.eq: found undefined/],
     [{ prefix: 'n/', where: { and: [] } }, /^where\.and: found an empty list/],
+    [{ all: true, dryRun: true, where: { and: [] } }, /^where\.and: found an empty list/],
+    [{ prefix: 'n/', where: { or: [{ and: [] }] } }, /^where\.or\[0\]\.and: found an empty list/],
     [
       { prefix: 'n/', where: async () => false },
       /^where, for the key "n\/0000": found a promise, expected true or false/,
