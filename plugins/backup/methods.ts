@@ -95,7 +95,10 @@ export interface RestoreReport {
   readonly expired: number
   /** The number of keys that the restore would add. Only a dry run reports it. */
   readonly added?: number | undefined
-  /** The number of keys whose value the restore would change. Only a dry run reports it. */
+  /**
+   * The number of keys whose value or expiry the restore would change. An expiry that moves by less than about a second
+   * does not count. Only a dry run reports it.
+   */
   readonly changed?: number | undefined
   /**
    * The names of the paused schedules (`db.schedule`) that the restore would resume, because the backup does not have

@@ -7,7 +7,7 @@
  *
  * The backup and the store both give their keys in order, so `differenceOf` walks through them side by side, and holds
  * neither in memory. If the backup has the keys a and b, and the store has b and c, a restore adds a and removes c. It
- * changes b if the two values differ.
+ * changes b if the two values differ, or if b would expire at another time.
  *
  * An application can install `read` hooks (also called taps), which transform a value when it is read, or refuse it by
  * throwing. The store's values come through these hooks, so the backup's values are put through them too.
@@ -28,6 +28,8 @@ import { type Header, damaged } from './header.ts'
 
 /** `differenceOf` lets other work run each time that it has read this many records. */
 const STEP_RECORDS = 512
+/** Two times of expiry count as the same if they are this close, because they come from different clocks. */
+const SAME_EXPIRY_MS = 1000
 
 /**
  * Yields the records of users' keys, in key order. At the end it throws `CORRUPTED` if the state stops in the middle of
@@ -95,10 +97,12 @@ class BackupRecord implements StateRecord {
   }
 }
 
-/** A key that is in the store now. `value` is absent if a `read` hook refuses the value. */
+/** A key that is in the store now. `value` and `ttl` are absent if a `read` hook refuses the value. */
 interface CurrentKey {
   readonly key: string
   readonly value?: unknown
+  /** The seconds that were left when the key was read, or null if it does not expire. */
+  readonly ttl?: number | null
 }
 
 /**
@@ -148,6 +152,7 @@ export interface Difference extends Pick<RestoreReport, 'resumedSchedules' | 'pa
  * @param readHooks the `read` hooks through which the values in `standing` have come.
  * @param dueMs keys that expire by this time are left out. It is a time on the clock of the cluster that made the
  *   backup, like each record's `expiresAt`.
+ * @param sinceDueMs returns the time that has passed since `dueMs` was computed.
  * @param pause lets other work run.
  */
 export async function differenceOf(
@@ -156,11 +161,13 @@ export async function differenceOf(
   {
     prefix,
     dueMs,
+    sinceDueMs,
     readHooks,
     pause,
   }: {
     readonly prefix: string
     readonly dueMs: number
+    readonly sinceDueMs: () => number
     readonly readHooks: ReadHooks
     readonly pause: () => Promise<void>
   },
@@ -195,7 +202,8 @@ export async function differenceOf(
       }
       if (entry === undefined || entry.key !== record.key) difference.added++
       else {
-        if (!readsAs(entry, record, readHooks)) difference.changed++
+        const isSame = readsAs(entry, record, readHooks) && expiresAs(entry, record, dueMs, sinceDueMs)
+        if (!isSame) difference.changed++
         entry = await nextEntry()
       }
     }
@@ -218,6 +226,19 @@ function readsAs(entry: CurrentKey, { key, value }: StateRecord, readHooks: Read
     if (isFromReadTap(error)) return false
     throw error
   }
+}
+
+/** Whether the key would expire at the same time after the restore, or would stay permanent. */
+function expiresAs(
+  { ttl = null }: CurrentKey,
+  { expiresAt }: StateRecord,
+  dueMs: number,
+  sinceDueMs: () => number,
+): boolean {
+  if (ttl === null || expiresAt === undefined) return ttl === null && expiresAt === undefined
+  const gainedMs = expiresAt - dueMs - ttl * 1000
+  // The store's key was read at some moment since `dueMs` was computed, and its TTL has run down until that moment.
+  return gainedMs >= -SAME_EXPIRY_MS && gainedMs <= SAME_EXPIRY_MS + sinceDueMs()
 }
 
 const isBefore = (a: string, b: string): boolean => compareKeys(a, b) < 0
