@@ -8,7 +8,8 @@ import type { Problem } from './chain/verify.ts'
  *
  * By default, the log hides store keys and the user names that you pass to `db.audit.log`. It writes a pseudonym (a
  * hash made with a secret) in their place, in the fields that end in `_hash` or `_hashes`. With the plugin's option
- * `plainKeys`, it writes them in plain text instead. The fields `user`, `target` and `metadata` are always plain text.
+ * `plainKeys`, it writes them in plain text instead. The fields `user`, `token_name`, `target` and `metadata` are
+ * always plain text.
  */
 export interface AuditEntry {
   /** The version of the format in which the entry was written. */
@@ -44,6 +45,8 @@ export interface AuditEntry {
    * `db.plugin('auth').createToken`, this field has that name, in plain text.
    */
   readonly user?: string
+  /** The name of that access token. Several tokens may have the same name. */
+  readonly token_name?: string
   /** The user name that your application passed to `db.audit.log` as `user`. Present only with `plainKeys`. */
   readonly on_behalf_of?: string
   /** The pseudonym of that user name. */
@@ -123,12 +126,19 @@ export interface AuditFilter {
   readonly from?: Date | string
   /** Matches entries up to this time, which has the same format as `from`. */
   readonly to?: Date | string
-  /** Matches the calls of a token, given as `token:ID`, or the entries that the application wrote with this `user`. */
+  /**
+   * Matches the calls of a token, given as `token:ID` or by its name, or the entries that the application wrote with
+   * this `user`. A name finds only entries that have the field `token_name`.
+   */
   readonly user?: string
   /** Matches only successful calls (`ok`), or only failed calls (`error`). */
   readonly result?: 'ok' | 'error'
   /**
-   * Matches entries whose key or `prefix` is this text. This also works if the log hides keys behind pseudonyms.
+   * Matches entries whose key or `prefix` is this text, or that are about the lock with this name. This also works if
+   * the log hides keys behind pseudonyms.
+   *
+   * It also matches each restore that included this key, even if the key's value stayed the same. If you pass the key's
+   * pseudonym, that works only for restores of all keys.
    */
   readonly key?: string
 }

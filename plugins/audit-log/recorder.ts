@@ -34,6 +34,9 @@ const MAX_BYTES = 1024 * 1024
 /** Estimated memory that an entry takes until it is written, without its keys, in bytes. */
 const ENTRY_BYTES = 256
 
+/** What precedes the id in the name of a caller that has a token. */
+const TOKEN = 'token:'
+
 /** Error codes of refused calls. These have an entry even if they are reads. */
 const REFUSALS: ReadonlySet<string> = new Set([
   'UNAUTHORIZED',
@@ -67,6 +70,8 @@ export interface RecorderOptions {
   readonly losses: Losses
   /** Returns the trace context of the call whose event is being handled. */
   readonly trace: () => Trace | undefined
+  /** Returns the name of the token with this id, if it is known. */
+  readonly nameOfToken: (id: string) => string | undefined
   /** Calls `finished` for calls that have ended and are not recorded yet. */
   readonly catchUp: () => void
 }
@@ -166,7 +171,8 @@ export class Recorder {
   add(kind: Kind, keys: Keys, extra: Extra | undefined): void {
     this.#options.catchUp()
     if (!this.#hasRoom()) return
-    this.#append(kind, this.#options.clock.wallMs(), 0, keys, extra)
+    const namedKind = { ...kind, tokenName: this.#tokenNameOf(kind.user) }
+    this.#append(namedKind, this.#options.clock.wallMs(), 0, keys, extra)
   }
 
   /** Like `add`, with the trace context in which this is called. */
@@ -274,6 +280,7 @@ export class Recorder {
       code,
       outcome,
       user,
+      tokenName: this.#tokenNameOf(user),
       via: caller,
       within,
       target,
@@ -284,6 +291,11 @@ export class Recorder {
       isUnchanged,
     }
     return this.#last
+  }
+
+  /** Each entry has the name of its token, because the store forgets the name when the token is revoked. */
+  #tokenNameOf(user: string | undefined): string | undefined {
+    return user?.startsWith(TOKEN) ? this.#options.nameOfToken(user.slice(TOKEN.length)) : undefined
   }
 
   #append(kind: Kind, atMs: number, revision: number, keys: Keys, extra: Extra | undefined): void {

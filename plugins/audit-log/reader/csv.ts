@@ -41,6 +41,7 @@ const COLUMNS = [
   'prefix_hash',
   'dry_run',
   'unchanged',
+  'token_name',
 ] as const satisfies readonly (keyof AuditEntry)[]
 
 /**

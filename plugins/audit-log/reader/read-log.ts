@@ -8,7 +8,7 @@
  *
  * A search turns its filter into a `selection`, which rules out files by their day and picks the matching lines. By
  * default the log shows pseudonyms (hashes made with a secret) in place of keys, so a search for a key needs that
- * secret. If the secret is missing, an empty result could be wrong, and `checkNoMatches` then throws instead.
+ * secret. If the secret is missing, an empty result could be wrong, and `checkResult` then throws instead.
  *
  * A search checks its `signal` at each chunk. Closing the generator is not enough, because that takes effect only at
  * the next match, and a search without matches would read the whole log after its caller has gone.
@@ -50,7 +50,7 @@ export async function* newestFirst(
       }
     }
   }
-  if (left === limit) selection.checkNoMatches()
+  selection.checkResult()
 }
 
 /** Yields the entries that match the filter, oldest first, in one array per chunk of a file. An array may be empty. */
@@ -60,7 +60,6 @@ export async function* oldestFirst(
   signal?: AbortSignal,
 ): AsyncGenerator<readonly Found[]> {
   const selection = selectionOf(filter, await findPseudonyms(dir))
-  let hasFound = false
   for (const file of await listFiles(dir)) {
     if (!(await selection.mayHave(file))) continue
     for await (const { lines } of linesOf(file.path)) {
@@ -69,11 +68,10 @@ export async function* oldestFirst(
         const entry = selection.pick(line)
         return entry === undefined ? [] : [{ entry, line }]
       })
-      hasFound ||= matches.length > 0
       yield matches
     }
   }
-  if (!hasFound) selection.checkNoMatches()
+  selection.checkResult()
 }
 
 /**

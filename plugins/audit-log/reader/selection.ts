@@ -7,6 +7,9 @@
  * such a text. A pseudonym, such as `keyed:3fa9…`, is a hash of the text and a secret. The secret is a file in the
  * log's directory. So the filter `{ key: 'cart/7' }` matches an entry whose `key` is 'cart/7', and also an entry whose
  * `key_hash` is the pseudonym of 'cart/7'.
+ *
+ * The entry of a restore does not list the keys that it has replaced. So the same filter also matches a restore of all
+ * keys, and a restore of a prefix such as 'cart/'.
  */
 import { isDate } from 'node:util/types'
 import { ConcordError, dateIn, describe, invalidArgument, quote } from '../../../engine/plugin.ts'
@@ -15,6 +18,7 @@ import type { AuditEntry, AuditFilter } from '../methods.ts'
 import { PSEUDONYM_KEY, isPseudonym, type Pseudonyms } from '../pseudonyms.ts'
 import { hasKeyAsTarget } from '../targets.ts'
 import { jsonOf } from '../text.ts'
+import { MAX_LENGTH } from '../writer/batch.ts'
 import { linesFromEnd, linesOf } from './read-lines.ts'
 
 /** The upper bound for comparing times as text. A time after the year 9999 begins with '+', which sorts before digits. */
@@ -49,13 +53,13 @@ export interface Selection {
   /** Returns the entry if it matches. Invalid JSON never matches. */
   pick(line: string): AuditEntry | undefined
   /**
-   * Call this if no entry has matched. Without the secret, an empty result can be misleading, because the wanted
-   * entries may be hidden behind pseudonyms.
+   * Call this at the end of the log. Without the secret, a result that is empty or has only restores can be misleading,
+   * because the wanted entries may be hidden behind pseudonyms.
    *
-   * @throws `INVALID_ARGUMENT` - `pick` has rejected an entry with a pseudonym that it could not compare with the
-   *   filter.
+   * @throws `INVALID_ARGUMENT` - the result is of that kind, and `pick` has rejected an entry with a pseudonym that it
+   *   could not compare with the filter.
    */
-  checkNoMatches(): void
+  checkResult(): void
 }
 
 /**
@@ -84,25 +88,32 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
     wanted.some((start) => hashes.some((hash) => typeof hash === 'string' && hash.startsWith(start)))
   /** The field of the filter that could not be compared with an entry's pseudonym, because the secret is missing. */
   let hidden: 'key' | 'user' | undefined
+  /** Whether an entry has matched for another reason than being a restore of the key. */
+  let hasDirectMatch = false
+  const isRestoreOfKey = restoresOf(key, pseudonyms)
   const isWanted = (entry: AuditEntry): boolean => {
     const at = Date.parse(entry.timestamp)
     if (!(at >= from && at <= to)) return false
     if (operation !== undefined && entry.operation !== operation) return false
     if (result !== undefined && entry.result !== result) return false
-    // An entry can name two users. `user` is the caller, normally as `token:ID`, and the filter may give just the ID.
-    // `on_behalf_of` is the person for whom the application acted. Only that person gets a pseudonym.
-    const persons = [entry.user, entry.on_behalf_of]
+    // An entry can name two users. `user` is the caller, normally as `token:ID`, and the filter may give just the ID or
+    // the token's name. `on_behalf_of` is the person for whom the application acted. Only that person gets a pseudonym.
+    const persons = [entry.user, entry.token_name, entry.on_behalf_of]
     const isToken = entry.user === `token:${user}`
     if (user !== undefined && !isToken && !isNamed(user, userHashes, persons, [entry.on_behalf_of_hash])) {
       if (userHashes.length === 0 && entry.on_behalf_of_hash !== undefined && !user.startsWith('token:'))
         hidden = 'user'
       return false
     }
-    if (key === undefined) return true
+    if (key !== undefined && !namesKey(entry, key)) return isRestoreOfKey(entry)
+    hasDirectMatch = true
+    return true
+  }
+  const namesKey = (entry: AuditEntry, wantedKey: string): boolean => {
     const keys = [entry.key, entry.prefix, ...(entry.keys ?? [])]
     const hashes = [entry.key_hash, entry.prefix_hash, ...(entry.key_hashes ?? [])]
-    if (isNamed(key, keyHashes, keys, hashes)) return true
-    if (entry.target === key && hasKeyAsTarget(entry.operation)) return true
+    if (isNamed(wantedKey, keyHashes, keys, hashes)) return true
+    if (entry.target === wantedKey && hasKeyAsTarget(entry.operation)) return true
     if (keyHashes.length === 0 && hashes.some((hash) => hash !== undefined)) hidden = 'key'
     return false
   }
@@ -123,8 +134,8 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
       const entry = entryIn(line)
       return entry !== undefined && isWanted(entry) ? entry : undefined
     },
-    checkNoMatches: () => {
-      if (hidden === undefined) return
+    checkResult: () => {
+      if (hasDirectMatch || hidden === undefined) return
       const text = `${hidden}: the log contains pseudonyms, and the file ${PSEUDONYM_KEY}, which is needed to search for them, is missing`
       throw new ConcordError('INVALID_ARGUMENT', text, { details: { field: hidden } })
     },
@@ -132,6 +143,25 @@ export function selectionOf(filter: AuditFilter, pseudonyms: Pseudonyms | undefi
 }
 
 type Texts = readonly (string | undefined)[]
+
+/**
+ * Returns a test for the entries of restores that have replaced `key`, or may have. If `key` is a pseudonym, its
+ * prefixes are unknown, so only restores of all keys pass.
+ */
+function restoresOf(key = '', pseudonyms: Pseudonyms | undefined): (entry: AuditEntry) => boolean {
+  let prefixHashes: ReadonlySet<string | undefined> | undefined
+  return ({ operation, within, dry_run: isDryRun, result, outcome, prefix = '', prefix_hash: hash }) => {
+    if (operation !== 'backup.restore' || within === 'audit.log' || isDryRun === true) return false
+    if (result === 'error' && outcome !== 'unknown') return false
+    if (hash === undefined) return key.startsWith(prefix)
+    prefixHashes ??= new Set(prefixesOf(key).map((text) => pseudonyms?.of(text)))
+    return prefixHashes.has(hash)
+  }
+}
+
+/** For 'abc', returns 'a', 'ab' and 'abc'. Leaves out the prefixes that are too long for an entry. */
+const prefixesOf = (key: string): string[] =>
+  Array.from({ length: Math.min(key.length, MAX_LENGTH) }, (_, at) => key.slice(0, at + 1))
 
 /**
  * Returns the strings with which a matching pseudonym begins. `text` is the key or the user in a filter. The list has

@@ -20,6 +20,8 @@ export interface Kind {
   readonly outcome: string | undefined
   /** `token:ID`; undefined if unknown. */
   readonly user: string | undefined
+  /** The name of the token in `user`. */
+  readonly tokenName?: string | undefined
   /**
    * Origin of the call: `application`, `client` or `plugin`; undefined for entries that the log writes about itself.
    */
@@ -99,7 +101,7 @@ export interface Batch {
  * Maximum length of a key or target in an entry, in characters. A refused call is logged too, and its key may be longer
  * than the store allows.
  */
-const MAX_LENGTH = 1024
+export const MAX_LENGTH = 1024
 /** Maximum number of keys in an entry. Further keys are left out. */
 const MAX_KEYS = 1024
 /** Estimated memory overhead of each key in a list, in bytes. The key's text is counted separately. */

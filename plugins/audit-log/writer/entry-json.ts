@@ -78,6 +78,7 @@ export class EntryJson {
       code: isOk ? undefined : code,
       outcome,
       user,
+      token_name: kind.tokenName,
       via,
       within,
       target,

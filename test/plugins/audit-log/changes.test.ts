@@ -1,11 +1,12 @@
 // An entry says what its call has changed, and not only what the call has named.
 
 import assert from 'node:assert/strict'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from '../../../runtime/index.ts'
-import { atEnd } from '../../support/node.ts'
-import { audited, entriesOf, filesOf, inWords } from './log.ts'
+import { atEnd, memoryNode } from '../../support/node.ts'
+import { audited, entriesOf, filesOf, inWords, PATIENT } from './log.ts'
 
 test('the entry of a batch or a transaction names only the keys that it has changed', async (t) => {
   const { db, dir } = await audited(t, { plainKeys: true })
@@ -68,8 +69,49 @@ for (const plainKeys of [true, false]) {
 
     const entries = await db.audit.query({ operation: 'backup.restore', key: prefix }).toArray()
     const shown = plainKeys ? prefix : '-'
-    assert.deepEqual(inWords(entries, 'prefix', 'dry_run'), [`${shown} -`, `${shown} true`, `${shown} true`])
+    const expected = ['- -', `${shown} -`, `${shown} true`, `${shown} true`]
+    assert.deepEqual(inWords(entries, 'prefix', 'dry_run'), expected)
     assert.equal([...(await filesOf(log)).values()].join('').includes('users/ada'), plainKeys)
     assert.equal((await db.audit.verify()).result, 'intact')
   })
+
+  test(`a search finds the restores of a key, and the calls on a lock (plainKeys: ${plainKeys})`, async (t) => {
+    const { db, log } = await audited(t, { plainKeys }, { plugins: { backup: true, coordination: true } })
+    const search = async (key: string): Promise<string[]> =>
+      inWords(await db.audit.query({ key }).toArray(), 'operation', 'revision')
+    const put = await db.put('users/ada', 1)
+    const { name } = await db.backup.create()
+    const ofPrefix = await db.backup.restore({ name, prefix: 'use' })
+    const ofAll = await db.backup.restore({ name })
+    await db.backup.restore({ name, prefix: 'users/ada/' })
+    await db.backup.restore({ name, dryRun: true })
+    await assert.rejects(db.backup.restore({ name: 'missing.backup' }))
+    await db.audit.log({ operation: 'backup.restore' })
+    const restores = [ofAll, ofPrefix].map(({ revision }) => `backup.restore ${revision}`)
+    assert.deepEqual(await search('users/ada'), [...restores, `put ${put.revision}`])
+
+    await (await db.lock('billing')).release()
+    assert.deepEqual(await search('billing'), ['locks.release -', 'locks.enqueue -', restores[0]])
+    assert.equal([...(await filesOf(log)).values()].join('').includes('billing'), plainKeys)
+
+    if (plainKeys) return
+    await rm(join(log, 'pseudonyms.key'))
+    await assert.rejects(search('users/ada'), { code: 'INVALID_ARGUMENT', details: { field: 'key' } })
+  })
 }
+
+test('the name of a token finds its entries, also after a revocation', async (t) => {
+  const db = await memoryNode(t, { plugins: { auth: { embedded: 'trusted' }, 'audit-log': PATIENT } })
+  const users: string[] = []
+  for (const name of ['deploy', 'other', 'deploy']) {
+    const { id, token } = await db.tokens.create({ name, roles: ['admin'] })
+    await db.with({ token }).audit.log({ operation: 'note' })
+    await db.with({ token }).tokens.revoke({ id, force: true })
+    if (name === 'deploy') users.unshift(`token:${id}`)
+  }
+  assert.deepEqual(
+    inWords(await db.audit.query({ user: 'deploy' }).toArray(), 'operation', 'user', 'token_name'),
+    users.flatMap((user) => [`tokens.revoke ${user} deploy`, `note ${user} deploy`]),
+  )
+  assert.equal((await db.audit.verify()).result, 'intact')
+})

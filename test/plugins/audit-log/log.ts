@@ -18,7 +18,7 @@ export async function audited(t: TestContext, options: object = {}, config: Conf
 }
 
 /** Other processes may hold up the thread that writes the log for longer than the 5 s that it has by default. */
-const PATIENT = { deadlineMs: 60_000 }
+export const PATIENT = { deadlineMs: 60_000 }
 
 export async function reopened(t: TestContext, dir: string, options: object = {}, config: Config = {}) {
   const plugins = { ...config.plugins, 'audit-log': { ...PATIENT, ...options } }

@@ -43,7 +43,7 @@ test('the entry of every write has its TTL, and whether a value was compressed',
   const csv = (await all(db.audit.export({ format: 'csv', operation: 'txn' }))).join('')
   assert.match(
     csv,
-    /,hash,ttl_seconds,compressed,prefix,prefix_hash,dry_run,unchanged\r\n.*,120,'true,,,,\r\n/,
+    /,hash,ttl_seconds,compressed,prefix,prefix_hash,dry_run,unchanged,token_name\r\n.*,120,'true,,,,,\r\n/,
   )
 })
 
