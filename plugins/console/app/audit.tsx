@@ -13,6 +13,7 @@ import { useTokenNames } from './shared/token-names.ts'
 
 const PAGE_SIZE = 100
 const MAX_ENTRIES = 1000
+const WHOLE_KEYS = 'A search finds only a whole key, not a prefix or a part of it.'
 const FILTERS = ['key', 'user', 'operation', 'result', 'from', 'to'] as const
 
 type Filter = Readonly<Record<string, string | undefined>>
@@ -20,6 +21,7 @@ type Texts =
   | 'node'
   | 'code'
   | 'user'
+  | 'token_name'
   | 'via'
   | 'within'
   | 'on_behalf_of'
@@ -56,6 +58,9 @@ const searchTextOf = (typed: string): string => typed.replace(/^\s*pseudonym ([\
 const withoutPseudonyms = (filter: Filter): Filter =>
   Object.fromEntries(FILTERS.map((name) => [name, isPseudonym(filter[name]) ? undefined : filter[name]]))
 
+const isRestore = ({ operation, within }: Entry): boolean =>
+  operation === 'backup.restore' && within !== 'audit.log'
+
 const isTime = (name: string): boolean => name === 'from' || name === 'to'
 
 async function search(filter: Filter, limit: number, signal: AbortSignal): Promise<Entry[]> {
@@ -90,14 +95,14 @@ function SearchForm({ filter }: { readonly filter: Filter }): VNode {
   return (
     <form class="toolbar" ref={form} onSubmit={submit}>
       <Field label="Key">
-        <input name="key" placeholder="the whole key" />
+        <input name="key" placeholder="key or lock" />
       </Field>
       <Field label="Caller">
         <input
           name="user"
-          placeholder="token:ID"
+          placeholder="token name or id"
           pattern="(?!.*sk_concord_).*"
-          title="The id of a token, not its secret"
+          title="The name or id of a token, not its secret"
         />
       </Field>
       <Field label="Operation">
@@ -121,14 +126,18 @@ function SearchForm({ filter }: { readonly filter: Filter }): VNode {
   )
 }
 
-/** The prefix to which a call was limited. If a search for `wanted` has found the entry, that is its prefix. */
-function prefixOf({ prefix, prefix_hash: hash }: Entry, wanted: string | undefined): VNode | undefined {
-  if (prefix === undefined && hash === undefined) return undefined
+/**
+ * The keys to which a call was limited. If a search for `wanted` has found the entry, that is its prefix, or a key that
+ * a restore has included.
+ */
+function scopeOf(entry: Entry, wanted: string | undefined): VNode | undefined {
+  const { prefix, prefix_hash: hash } = entry
+  if (prefix === undefined && hash === undefined) return isRestore(entry) ? <> all keys</> : undefined
   const text = prefix ?? (isPseudonym(wanted) ? undefined : wanted)
+  const mayBeShorter = isRestore(entry) && !entry.dry_run && text !== prefix
   return (
     <>
-      {' '}
-      prefix{' '}
+      {mayBeShorter ? ' prefix that covers ' : ' prefix '}
       {text === undefined ? (
         <a href={href('audit', { key: hash })}>{pseudonymOf(hash!)}</a>
       ) : (
@@ -144,12 +153,14 @@ function prefixOf({ prefix, prefix_hash: hash }: Entry, wanted: string | undefin
 function subjectOf(entry: Entry, wanted: string | undefined): VNode {
   const hashes = entry.key_hashes ?? (entry.key_hash === undefined ? [] : [entry.key_hash])
   const matchingHash = isPseudonym(wanted) ? hashes.find((hash) => hash.startsWith(wanted!)) : undefined
-  const prefix = prefixOf(entry, wanted)
+  const scope = scopeOf(entry, wanted)
   const key =
-    matchingHash === undefined && prefix === undefined ? (wanted ?? entry.key ?? entry.keys?.[0]) : undefined
+    matchingHash === undefined && scope === undefined ? (wanted ?? entry.key ?? entry.keys?.[0]) : undefined
   const pseudonym = matchingHash ?? hashes[0]
   const others = ((entry.keys ?? entry.key_hashes)?.length ?? 1) - 1
-  const details = [others > 0 && `and ${count(others)} more`, entry.target, entry.metadata].filter(Boolean)
+  const target = entry.target === key ? undefined : entry.target
+  const details = [others > 0 && `and ${count(others)} more`, target, entry.metadata].filter(Boolean)
+  const isLock = entry.operation.startsWith('locks.')
   return (
     <>
       {key === undefined ? (
@@ -159,12 +170,12 @@ function subjectOf(entry: Entry, wanted: string | undefined): VNode {
           </a>
         )
       ) : (
-        <a class="mono" href={href('keys', { key })}>
+        <a class="mono" href={href('keys', isLock ? { prefix: `locks/${key}/` } : { key })}>
           {excerpt(labelOf(key))}
         </a>
       )}
       {details.map((detail) => ` ${excerpt(detail)}`)}
-      {prefix}
+      {scope}
       {entry.ttl_seconds !== undefined && (
         <>
           {' '}
@@ -193,7 +204,7 @@ export function AuditView(): VNode {
     },
     [filter],
   )
-  const names = useTokenNames(page.data?.map(({ user }) => user))
+  const names = useTokenNames(page.data?.map(({ user, token_name: name }) => (name ? undefined : user)))
   const columns: Column<Entry>[] = [
     { title: 'Time', cell: ({ timestamp }) => <Time at={timestamp} /> },
     { title: 'Node', cell: ({ node }) => node },
@@ -209,11 +220,17 @@ export function AuditView(): VNode {
     { title: 'Key or target', kind: 'wide', cell: (entry) => subjectOf(entry, filter['key']) },
     {
       title: 'Caller',
-      cell: ({ user, via, on_behalf_of_hash: hash, on_behalf_of: person = hash && pseudonymOf(hash) }) => (
+      cell: ({
+        user,
+        token_name: name,
+        via,
+        on_behalf_of_hash: hash,
+        on_behalf_of: person = hash && pseudonymOf(hash),
+      }) => (
         <>
           {user ? (
             <a href={href('audit', { user })} title={user}>
-              {names?.get(user) ?? user}
+              {name ?? names?.get(user) ?? user}
             </a>
           ) : (
             via && <span class="muted">via {via}</span>
@@ -238,7 +255,7 @@ export function AuditView(): VNode {
     shown.limit = page.data!.length + PAGE_SIZE
     page.reload()
   }
-  const empty = `No entries match${status ? ` on ${status.node}` : ''}.${filter['key'] ? ' A search finds only a whole key, not a prefix or a part of it.' : ''}`
+  const empty = `No entries match${status ? ` on ${status.node}` : ''}.${filter['key'] ? ` ${WHOLE_KEYS}` : ''}`
   return (
     <Panel title="Audit log">
       <SearchForm filter={filter} />
@@ -250,6 +267,9 @@ export function AuditView(): VNode {
       <Show of={page} what="entries" empty={empty}>
         {(entries) => (
           <>
+            {filter['key'] && entries.every(isRestore) && (
+              <p class="muted">Only restores match. {WHOLE_KEYS}</p>
+            )}
             <Table label="Entries" columns={columns} rows={entries} rowKey={(_, at) => at} />
             {entries.hasMore &&
               (entries.length < MAX_ENTRIES ? (

@@ -31,7 +31,7 @@ interface Backup {
 interface Report extends Readonly<
   Record<'restored' | 'added' | 'changed' | 'removed' | 'expired' | 'revision', number>
 > {
-  readonly leftOut?: readonly { readonly message: string }[]
+  readonly leftOut?: readonly { readonly plugin: string; readonly message: string }[]
   readonly resumedSchedules?: readonly string[]
   readonly pausedSchedules?: readonly string[]
 }
@@ -106,11 +106,19 @@ async function restore(
         are replaced with those of <code>{backup.name}</code>. Changes since then are lost.
       </p>
       <Changes plan={plan} prefix={prefix} />
+      {prefix === '' && (
+        <p class="notice warn">
+          <strong>Locks, rate limits and caches are reset.</strong> Holders lose their locks, limits forget
+          the calls since the backup, and caches are emptied.
+        </p>
+      )}
       {schedulesNotice('These paused schedules are resumed:', plan.resumedSchedules)}
       {schedulesNotice('These schedules are paused again:', plan.pausedSchedules)}
       {plan.expired > 0 && <p class="muted">Left out because they have expired: {count(plan.expired)}.</p>}
-      {plan.leftOut?.map(({ message }) => (
-        <p class="muted">Left out: {message}</p>
+      {plan.leftOut?.map(({ plugin, message }) => (
+        <p class="muted">
+          Left out, of the plugin {plugin}: {message}
+        </p>
       ))}
     </div>
   )

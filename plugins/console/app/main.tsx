@@ -19,7 +19,7 @@ import { Dialogs } from './shared/dialogs.tsx'
 import { useLoad } from './shared/hooks.ts'
 import { OtherMembers } from './shared/member-links.tsx'
 import { MembersContext, usePolledMembers } from './shared/members.ts'
-import { href, useRoute } from './shared/route.ts'
+import { href, navigate, useRoute } from './shared/route.ts'
 import { session, signOut } from './shared/session.ts'
 import { type NodeStatus, StatusContext } from './shared/status.ts'
 import { SignIn } from './sign-in.tsx'
@@ -96,6 +96,11 @@ function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
   const alarm = status && !isDisconnected ? alarmOf(status, members.data ?? []) : undefined
   // With the key, each view gets its own `AdminsOnly`, which asks the node again.
   const content = <ViewOrReason key={current.id} {...current} />
+  const leave = (): void => {
+    signOut()
+    // The route may name a key or a search, which the next user should not see.
+    navigate(current.id, {}, { replace: true })
+  }
   useEffect(() => void (document.title = `${current.title} · Concord`), [current])
   return (
     <StatusContext.Provider value={status}>
@@ -111,7 +116,7 @@ function Frame({ hasToken }: { readonly hasToken: boolean }): VNode {
         {status && (
           <span class={`served-by ${isDisconnected ? 'bad' : (alarm?.tone ?? 'good')}`}>{status.node}</span>
         )}
-        {hasToken && <button onClick={() => signOut()}>Sign out</button>}
+        {hasToken && <button onClick={leave}>Sign out</button>}
       </header>
       <aside class="health" aria-label="Health" aria-live="polite">
         {alarm && (

@@ -36,8 +36,9 @@ export function SignIn({ refusal }: { readonly refusal: string | undefined }): V
       </Field>
       <button class="primary">Sign in</button>
       <p class="muted">
-        The token stays in this tab. To get the first one, run <code>concord token create --bootstrap</code>{' '}
-        in the directory in which a node was started. After that, ask an admin for one.
+        The token stays in this tab. To get the first one, run{' '}
+        <code>npx --no-install concord-kv token create --bootstrap</code> in the directory in which a node was
+        started. After that, ask an admin for one.
       </p>
     </form>
   )

@@ -10,7 +10,7 @@
  * A proxy may stand between the page and the node. An error response that lacks the API's JSON form is taken to come
  * from that proxy.
  */
-import { session, signIn, signOut } from './session.ts'
+import { session, signIn, signOut, watchForOtherUser } from './session.ts'
 
 /**
  * The API's URL. It is relative to this script, because a proxy or an application may serve the node below any path.
@@ -128,9 +128,17 @@ const isReplaced = async (token: string | undefined): Promise<boolean> =>
  * Sends a request, and resolves with the response if its status is 2xx. Otherwise it rejects with an `ApiError`. If the
  * node refuses the token, the user is signed out.
  *
+ * If another user has signed in meanwhile, the promise never settles. The action that waits for it would otherwise show
+ * its result to that user, or continue with that user's token.
+ *
  * @param path below `/api/v1/`, such as `cluster/members`.
  */
-export async function request(method: Method, path: string, options: RequestOptions = {}): Promise<Response> {
+export function request(method: Method, path: string, options: RequestOptions = {}): Promise<Response> {
+  const hasOtherUser = watchForOtherUser()
+  return send(method, path, options).finally(() => (hasOtherUser() ? new Promise(() => {}) : undefined))
+}
+
+async function send(method: Method, path: string, options: RequestOptions): Promise<Response> {
   const { query = {}, body, json = JSON.stringify(body), signal, timeoutMs = TIMEOUT_MS } = options
   const { token } = session.value
   const url = new URL(path, BASE)

@@ -1,6 +1,7 @@
 /** The question before a destructive action, and the message after an action. */
 import type { ComponentChildren, VNode } from 'preact'
-import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
+import { useLayoutEffect, useRef } from 'preact/hooks'
+import { session } from './session.ts'
 import { PageState } from './state.ts'
 
 interface Question {
@@ -22,7 +23,9 @@ let messageTimer: ReturnType<typeof setTimeout> | undefined
 export const confirm = (newQuestion: Question): Promise<boolean> =>
   new Promise((resolve) => question.set({ ...newQuestion, resolve }))
 
+/** Shows a message for a few seconds. It ends when the user signs out, so that the next user does not see it. */
 export function notify(text: string): void {
+  if (session.value.isSignedOut) return
   // Not in an effect: that runs a frame later, and the timer of the previous message could end this one meanwhile.
   clearTimeout(messageTimer)
   messageTimer = setTimeout(() => message.set(''), MESSAGE_MS)
@@ -39,7 +42,13 @@ export function Dialogs(): VNode {
   const shown = message.use()
   const dialog = useRef<HTMLDialogElement>(null)
   useLayoutEffect(() => dialog.current?.showModal(), [openQuestion])
-  useEffect(() => () => answer(false), [])
+  useLayoutEffect(
+    () => () => {
+      answer(false)
+      message.set('')
+    },
+    [],
+  )
   return (
     <>
       {openQuestion && (

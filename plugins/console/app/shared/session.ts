@@ -28,7 +28,16 @@ export function signIn(token: string): void {
   session.set({ token })
 }
 
+let signOuts = 0
+
+/** Returns a function that says whether the present user has since signed out, and another token has signed in. */
+export function watchForOtherUser(): () => boolean {
+  const [{ token }, signOutsBefore] = [session.value, signOuts]
+  return () => signOuts > signOutsBefore && !session.value.isSignedOut && session.value.token !== token
+}
+
 export function signOut(refusal?: string): void {
+  signOuts++
   storage()?.removeItem(ITEM)
   session.set({ isSignedOut: true, refusal })
 }

@@ -12,6 +12,8 @@ import { NewToken } from './form.tsx'
 import { GrantText, type Token } from './permissions.tsx'
 
 const PAGE_SIZE = 50
+/** The API has no pages, so each refresh loads all tokens. */
+const REFRESH_MS = 5000
 /** Maximum number of grants that a row shows before it is expanded. */
 const SHOWN_GRANTS = 4
 
@@ -19,7 +21,7 @@ interface Listed extends Token {
   readonly expiresAtMs: number | null
 }
 
-/** The newest first. The API has no pages, so the list is loaded only when the view opens, and after a change. */
+/** The newest first. */
 async function loadTokens(signal: AbortSignal): Promise<Listed[]> {
   const tokens = await call<Token[]>('GET', 'tokens', { signal })
   const nowMs = Date.now()
@@ -68,7 +70,7 @@ const timeCell = (atMs: number | null, otherwise: string): VNode =>
   atMs === null ? <span class="muted">{otherwise}</span> : <Time at={atMs} />
 
 export function TokensView(): VNode {
-  const list = useLoad(loadTokens, [])
+  const list = useLoad(loadTokens, [], REFRESH_MS)
   const { run, isBusy, error } = useAction()
   const [isCreating, setCreating] = useState(false)
   const opener = useRef<HTMLButtonElement>(null)

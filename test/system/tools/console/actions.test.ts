@@ -1,16 +1,20 @@
 /** The console tells the truth when other writers, lost responses, outages or a hasty user get in an action's way. */
 import assert from 'node:assert/strict'
-import { writeFile } from 'node:fs/promises'
+import { exec } from 'node:child_process'
+import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
 import type { Locator, Page, Route } from 'playwright-core'
-import { launch, startNode } from '../../../support/cli/command.ts'
+import { startNode } from '../../../support/cli/command.ts'
 import { memoryNode, temporary } from '../../../support/node.ts'
 import { freePorts } from '../../../support/ports.ts'
 import { until } from '../../../support/until.ts'
 import { AUDIT_LOG } from './nodes.ts'
 import { consoleBrowser, MANY_SUBTESTS, shows, signIn } from './page.ts'
 
+const COMMAND = new URL('../../../../dist/runtime/cli/concord.js', import.meta.url)
 const SAVE = '**/console/save'
 const API = '**/api/v1/**'
 
@@ -258,17 +262,19 @@ test("the console's actions", MANY_SUBTESTS, async (suite) => {
       await visit('backups')
       await click('Restore…')
       await shows(dialog, 'These paused schedules are resumed: invoices.')
+      await shows(dialog, 'Locks, rate limits and caches are reset.')
       await click('Cancel')
       await page.getByLabel('Restore only').fill('flgas/')
       await click('Restore…')
       await shows(dialog, 'No key would change. Neither the backup nor the store has a key with this prefix.')
+      assert.doesNotMatch(await dialog.innerText(), /are reset/)
       await click('Restore')
       await shows(toast, 'The restore has changed no key.')
 
       // To leave the view ends the preview, which is no failure.
       await held('**/restore', () => click('Restore…'))
       await visit('audit?key=flgas/')
-      await shows(rows.first(), /backup\.restore concord_backup\S+ prefix flgas\/ operator ok/)
+      await shows(rows.first(), /backup\.restore concord_backup\S+ prefix that covers flgas\/ operator ok/)
       await shows(rows.last(), /backup\.restore preview concord_backup\S+ prefix flgas\/ /)
       assert.equal(await page.locator('.notice').count(), 0)
     },
@@ -282,6 +288,71 @@ test("the console's actions", MANY_SUBTESTS, async (suite) => {
     await visit('audit?key=named')
     await shows(rows.first(), /deleteMany named via application ok changed nothing$/)
     await shows(rows.nth(1), / delete named via application ok \d+$/)
+  })
+
+  await suite.test('the preview of a restore counts a key that would begin to expire', async () => {
+    await db.put('trial/acme', 'on', { ttl: 600 })
+    const backup = await db.backup.create()
+    await db.put('trial/acme', 'on')
+    await visit('backups')
+    await page.getByLabel('Restore only').fill('trial/')
+    await button(rows.filter({ hasText: backup.name }), 'Restore…').click()
+    await shows(dialog, 'Keys: 0 added, 1 changed, 0 deleted.')
+    await click('Restore')
+    await shows(toast, 'Restored at revision')
+  })
+
+  await suite.test('the audit log lists the restore of a key, and the release of a lock', async () => {
+    await visit('audit?key=trial/acme')
+    await shows(rows.first(), /backup\.restore \S+ prefix that covers trial\/acme operator ok/)
+    await db.locks.enqueue({ name: 'nightly', id: 'a', ttl: 600 })
+    await visit('locks')
+    await click('Release…')
+    await click('Release')
+    await shows(toast, 'Released nightly.')
+    await visit('audit?key=nightly')
+    await shows(rows, /locks\.release nightly operator ok .* locks\.enqueue nightly via application ok$/)
+  })
+
+  await suite.test('the list of tokens stays current, and the audit log knows a revoked name', async () => {
+    await visit('tokens')
+    await shows(rows, 'operator')
+    const intern = await db.tokens.create({ name: 'intern', roles: ['editor'] })
+    await shows(rows, 'intern')
+    await db.with({ token: intern.token }).put('by-intern', 1)
+    await db.tokens.revoke({ id: intern.id })
+    await shows(rows, /^(?!.*intern).*operator/)
+    await visit('audit')
+    await page.getByLabel('Caller').fill('intern')
+    await click('Search')
+    await shows(rows, /^\S+ \S+ UTC \S+ put pseudonym \w+ intern ok \d+$/)
+  })
+
+  await suite.test('the next user sees nothing of the session before', async (t) => {
+    const viewer = await db.tokens.create({ name: 'viewer', roles: ['viewer'] })
+    const own = await open(t, { url, token, view: 'backups' })
+    // Messages no longer end by themselves.
+    await own.evaluate(`{
+      const start = setTimeout
+      globalThis.setTimeout = (run, ms) => (ms === 6000 ? 0 : start(run, ms))
+    }`)
+    const late = Promise.withResolvers<Route>()
+    await own.route('**/verify', late.resolve)
+    await button(own, 'Verify').first().click()
+    const verification = await late.promise
+    await own.evaluate(`location.hash = '#/keys?key=by-intern'`)
+    const editor = own.getByRole('region', { name: 'by-intern', exact: true }).getByRole('textbox')
+    await editor.fill('2')
+    await button(own, 'Save').click()
+    await shows(own.locator('.toast'), 'Saved as revision')
+    await editor.fill('"a draft"')
+    await button(own, 'Sign out').click()
+    await signIn(own, viewer.token)
+    assert.match(own.url(), /#\/keys$/)
+    await Promise.all([own.waitForResponse('**/verify'), verification.continue()])
+    await own.evaluate(`location.hash = '#/keys?key=by-intern'`)
+    await until('the value is shown', async () => (await editor.inputValue()) === '2')
+    assert.deepEqual(await own.locator('.toast, .failure').allInnerTexts(), [''])
   })
 
   await suite.test('a token that may read nothing is signed out when it is revoked', async () => {
@@ -302,10 +373,14 @@ test("the console's actions", MANY_SUBTESTS, async (suite) => {
     await writeFile(join(cwd, 'concord.config.json'), JSON.stringify(config))
     await startNode(t, cwd)
     const first = await open(t, { url: `http://127.0.0.1:${port}` })
-    const [command, ...args] = (await first.locator('.sign-in code').innerText()).split(' ')
-    assert.equal(command, 'concord')
-    const { stdout, stderr, code } = await launch(t, args, { cwd }).ended
-    assert.equal(code, 0, stderr)
+    // The project has the package, and no command of it is on the PATH.
+    const [bin, script] = [join(cwd, 'node_modules', '.bin'), fileURLToPath(COMMAND)]
+    await mkdir(bin, { recursive: true })
+    await writeFile(join(bin, 'concord-kv'), `#!/bin/sh\nexec node '${script}' "$@"\n`, { mode: 0o755 })
+    const { PATH } = process.env
+    const env = { PATH, HOME: cwd, npm_config_offline: 'true', npm_config_update_notifier: 'false' }
+    const hint = await first.locator('.sign-in code').innerText()
+    const { stdout } = await promisify(exec)(hint, { cwd, env })
     await signIn(first, /sk_concord_[\w.-]+/.exec(stdout)![0])
   })
 })

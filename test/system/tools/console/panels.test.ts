@@ -345,13 +345,14 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     await shows(rows(page).first(), 'put counter via application ok')
     await hasRows(page, 100)
     await button(page, 'Show more').press('Enter')
-    await hasRows(page, 120)
+    await hasRows(page, 121)
+    await shows(rows(page).last(), /backup\.restore \S+ all keys bootstrap ok/)
     assert.equal(await button(page, 'Show more').count(), 0)
 
     await page.getByLabel('Key', { exact: true }).focus()
     await search('Key', MARKUP)
     // An earlier test has cleared a cache of the same name, which the search finds too.
-    await shows(rows(page).last(), `caches.clear ${MARKUP}`)
+    await shows(rows(page), `caches.clear ${MARKUP}`)
     await search('Operation', 'put')
     await shows(rows(page).last(), `put ${MARKUP} bootstrap ok ${revision}`)
     await hasRows(page, 2)
@@ -395,14 +396,14 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
       const link = rows(page).nth(2).getByRole('link', { name: 'pseudonym' })
       const pseudonym = await link.innerText()
       const both = new RegExp(
-        `^\\S+ \\S+ UTC\\+9 n1 putMany ${pseudonym} and 1 more .* n1 put ${pseudonym} via application ok \\d+$`,
+        `^\\S+ \\S+ UTC\\+9 n1 putMany ${pseudonym} and 1 more .* n1 put ${pseudonym} via application ok \\d+ \\S+ \\S+ UTC\\+9 n1 backup.restore \\S+ all keys bootstrap ok \\d+$`,
       )
       await link.press('Enter')
       await shows(rows(page), both)
       const other = main.getByRole('link', { name: 'n2', exact: true })
       assert.equal(await other.getAttribute('href'), `${nodes[1]!.url}/console#/audit`)
       for (const [text, found] of [
-        ['users/', 'No entries match on n1. A search finds only a whole key'],
+        ['users/', 'Only restores match. A search finds only a whole key'],
         [pseudonym, `putMany ${pseudonym} and 1 more`],
         ['users/ada', 'putMany users/ada and 1 more'],
       ] as const) {
