@@ -15,6 +15,7 @@
  */
 import { channelOfKey } from '../../engine/helpers/message-keys.ts'
 import type { Clock, TelemetryEvents, Timer } from '../../engine/plugin.ts'
+import { EmptyReleases } from './empty-releases.ts'
 import { hasKeyAsTarget } from './targets.ts'
 import { nameAsText } from './text.ts'
 import { BatchBuilder, type Extra, type Keys, type Kind, OWN, type Trace, shortened } from './writer/batch.ts'
@@ -86,6 +87,7 @@ export const mayHaveTrace = ({ trace, code, isRefused }: Finished): boolean =>
 export class Recorder {
   readonly #options: RecorderOptions
   readonly #batch = new BatchBuilder(MAX_ENTRIES)
+  readonly #emptyReleases = new EmptyReleases()
   /** Estimated memory of the entries in the batch, without their keys. */
   #bytes = 0
   /** When the last call ended, by the monotonic clock. */
@@ -115,6 +117,7 @@ export class Recorder {
 
   /** Records a call that has ended. */
   finished(ended: Finished): void {
+    const isEmptyRelease = this.#emptyReleases.test(ended)
     const call = this.#unlessMessage(ended)
     if (call === undefined) return
     // A successful `db.audit.log` has already added the application's entry, and needs no second one.
@@ -132,7 +135,7 @@ export class Recorder {
     const target = nameAsText(call.target)
     // The writer makes pseudonyms only of keys, so a target that needs one is passed as the entry's key.
     const isTargetHidden = target !== undefined && !this.#options.plainKeys && hasKeyAsTarget(call.operation)
-    const kind = this.#kindOf(call, isTargetHidden ? undefined : target)
+    const kind = this.#kindOf(call, isTargetHidden ? undefined : target, isEmptyRelease)
     const { changedKeys, prefix, revision = 0, endedMs } = call
     // A user who searches for a key takes an entry with a revision for a change of that key. So such an entry leaves out
     // the keys that the call has named, but not changed.
@@ -249,12 +252,13 @@ export class Recorder {
    * Returns the call's `Kind`, which holds the fields that many entries share. Most calls have the same values as the
    * previous call. They then get the same object, which the batch stores only once.
    */
-  #kindOf(call: Finished, wholeTarget: string | undefined): Kind {
+  #kindOf(call: Finished, wholeTarget: string | undefined, isEmptyRelease: boolean): Kind {
     const { operation, outcome, actor, caller, within, hasTtl, ttl, compressed, isDryRun } = call
     const code = call.isRefused === true ? 'REFUSED' : call.code
     // Only the store's own calls have `keys`. Other calls may change something without a revision.
     const isUnchanged =
-      call.revision === undefined && call.keys !== undefined && call.effect === 'write' && code === 'OK'
+      isEmptyRelease ||
+      (call.revision === undefined && call.keys !== undefined && call.effect === 'write' && code === 'OK')
     const user = nameAsText(actor)
     const last = this.#last
     const target = wholeTarget === undefined ? undefined : shortened(wholeTarget)

@@ -90,8 +90,16 @@ for (const plainKeys of [true, false]) {
     const restores = [ofAll, ofPrefix].map(({ revision }) => `backup.restore ${revision}`)
     assert.deepEqual(await search('users/ada'), [...restores, `put ${put.revision}`])
 
-    await (await db.lock('billing')).release()
-    assert.deepEqual(await search('billing'), ['locks.release -', 'locks.enqueue -', restores[0]])
+    const holder = { name: 'billing', id: 'a' }
+    const { token: fencingToken } = await db.locks.enqueue(holder)
+    for (const release of [holder, holder, { ...holder, fencingToken }]) await db.locks.release(release)
+    assert.deepEqual(inWords(await db.audit.query({ key: 'billing' }).toArray(), 'operation', 'unchanged'), [
+      'locks.release true',
+      'locks.release true',
+      'locks.release -',
+      'locks.enqueue -',
+      'backup.restore -',
+    ])
     assert.equal([...(await filesOf(log)).values()].join('').includes('billing'), plainKeys)
 
     if (plainKeys) return
