@@ -142,7 +142,7 @@ function columnsOf({ status, members, isStale, isDisconnected }: ClusterProps): 
     if (isStale || state === null) return <Badge>unknown</Badge>
     if (autopilotMembers.get(id)?.isLeaving === true) return <Badge tone="warn">leaving</Badge>
     if (role !== 'process' && member === leader) return <Badge tone="good">leader</Badge>
-    if (/candidate/i.test(state.role)) return <Badge tone="warn">candidate</Badge>
+    if (/candidate/i.test(state.role)) return <Badge tone="warn">seeks a leader</Badge>
     if (!state.ready) return <Badge tone="warn">not ready</Badge>
     return <Badge>{role === 'voter' ? 'follower' : role}</Badge>
   }

@@ -29,6 +29,14 @@ interface ErrorBody {
 }
 
 /**
+ * The first sentence of the node's `NO_LEADER` gives its role and term in the Raft protocol, and the voters' internal
+ * ids. The page says it in plain words instead, and its frame names the members that are missing.
+ */
+const RAFT_STATE = /^no leader .*? in term \d+, .*?(?=\. |$)/
+const NO_LEADER =
+  'The cluster has no leader. A majority of its voters must be running, and must reach each other'
+
+/**
  * A failed request. Its `code` is one of the API's error codes, or one of two that this file adds. `DISCONNECTED` means
  * that no response came from a node. `PROXY` means that a proxy has refused the request.
  */
@@ -40,7 +48,7 @@ export class ApiError extends Error {
   readonly isTransient: boolean
 
   constructor({ code, message, outcome, retryable, details = {} }: ErrorBody, status = 0) {
-    super(message)
+    super(code === 'NO_LEADER' ? message.replace(RAFT_STATE, NO_LEADER) : message)
     this.code = code
     this.outcome = outcome
     this.details = details

@@ -133,6 +133,7 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
       await nodes[1]!.kill()
       await shows(health(page), 'No quorum. Of 3 voters, n2 and n3 do not respond.')
       await shows(facts(page), 'Leader none Responding 1 of 3 Quorum lost')
+      await shows(row(page, 'n1'), 'seeks a leader')
       await checkAppearance(page, 'no-quorum')
       await goTo(page, 'Tokens')
       await shows(health(page), 'No quorum.')
@@ -141,6 +142,23 @@ test('the frame and the Cluster view', MANY_SUBTESTS, async (suite) => {
       assert.ok(!statuses.has(403))
     },
   )
+
+  await suite.test('a request that fails without a quorum says so in plain words', async (t) => {
+    const cluster = await localCluster(t, ['n1', 'n2', 'n3'])
+    const [first, ...others] = await cluster.startAll({
+      timeoutMs: 500,
+      plugins: { console: true, http: { port: 0 } },
+    })
+    await first!.ready(LONG_TIMEOUT)
+    await Promise.all(others.map((store) => store.close()))
+    const page = await open(t, { url: first!.plugin('http').url!, view: 'keys?key=a' })
+    await shows(health(page), 'No quorum.')
+    await shows(
+      page.getByRole('alert'),
+      'The cluster has no leader. A majority of its voters must be running',
+    )
+    assert.doesNotMatch(await page.locator('body').innerText(), /\bterm\b|candidate|follower|n\d\//i)
+  })
 
   await suite.test("shows each member's own plugins, as text", async (t) => {
     const cluster = await localCluster(t, ['n1', 'n2', 'n3'], STEADY_LEADER)
