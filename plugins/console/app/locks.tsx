@@ -1,5 +1,6 @@
 /** The holders of locks and elections, and the instances of services. */
 import type { VNode } from 'preact'
+import { may, usePermissions } from './keys/permissions.ts'
 import { labelOf } from './keys/text.ts'
 import { useAction } from './shared/action.tsx'
 import { call, envelope } from './shared/api.ts'
@@ -95,6 +96,11 @@ async function release({ name, id, token }: Holding): Promise<void> {
 }
 
 export function LocksView(): VNode {
+  const { data: permissions } = usePermissions()
+  const mayRelease = ({ name }: Holding): boolean =>
+    permissions !== undefined &&
+    may(permissions, 'write', `locks/${name}/`) &&
+    may(permissions, 'delete', `locks/${name}/`)
   const { run, isBusy, error } = useAction()
   const locks = (reload: () => void): Column<Holding>[] => [
     nameColumn('Lock', 'locks'),
@@ -112,14 +118,15 @@ export function LocksView(): VNode {
     {
       title: 'Actions',
       kind: 'actions',
-      cell: (row) => (
-        <button
-          aria-disabled={isBusy}
-          onClick={() => run(`Releasing ${labelOf(row.name)}`, () => release(row).then(reload))}
-        >
-          Release…
-        </button>
-      ),
+      cell: (row) =>
+        mayRelease(row) && (
+          <button
+            aria-disabled={isBusy}
+            onClick={() => run(`Releasing ${labelOf(row.name)}`, () => release(row).then(reload))}
+          >
+            Release…
+          </button>
+        ),
     },
   ]
   const services = (): Column<Instance>[] => [

@@ -317,9 +317,9 @@ test('the console behind nginx', MANY_SUBTESTS, async (suite) => {
     const own = await open(t, { url, token: narrow, view: 'locks' })
     await shows(rows(own), /^billing\/mail (?!.*(?:uploads|job-))/)
     await shows(region(own, 'Services'), 'Forbidden.')
-    await press(button(own, 'Release…').first())
-    await press(button(own.getByRole('dialog'), 'Release'))
-    await shows(region(own, 'Locks'), 'Forbidden.')
+    await assert.rejects(db.with({ token: narrow }).locks.release({ name: 'billing/mail', id: 'a' }), {
+      code: 'FORBIDDEN',
+    })
     const refused: string[] = []
     own.on('response', (response) => void (response.ok() || refused.push(response.url())))
     for (const view of ['Backups', 'Audit', 'Tokens']) {
