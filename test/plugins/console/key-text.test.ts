@@ -33,10 +33,17 @@ test('JSON is sent as typed, and must be one value', () => {
 })
 
 test('a new value is JSON if it is or begins like JSON, and otherwise a string', () => {
-  for (const text of ['true', 'null\n', ' -1.5e3', '0', '"a"', '{"a":1,}', '[1'])
+  for (const text of ['true', 'null\n', ' -1.5', '0', '"a"', '{"a":1,}', '[1'])
     assert.equal(guessFormat(text), 'json', text)
   for (const text of ['', 'billing', 'true story', '007', '1.2.3', '30s'])
     assert.equal(guessFormat(text), 'string', text)
+})
+
+test('a new number that would not come back as typed has no format, and is not sent', () => {
+  for (const text of ['1.10', '1234e56', '2.0', '-0', ' 1e3\n']) {
+    assert.equal(guessFormat(text), undefined, text)
+    assert.throws(() => jsonOf(text, undefined), /would come back as the number/)
+  }
 })
 
 test('keys are ordered by their bytes', async () => {

@@ -1,8 +1,9 @@
 /** Unsaved edits. They survive a look at another key or view, and end when the user signs out. */
 import { type Session, session } from '../shared/session.ts'
 import { PageState } from '../shared/state.ts'
-import type { Edit, Entry } from './entry.ts'
+import type { Entry } from './entry.ts'
 import { type Format, formatOf, textOf } from './text.ts'
+import type { Write } from './write.ts'
 
 export interface Draft {
   readonly name: string
@@ -15,7 +16,7 @@ export interface Draft {
   readonly expiry: 'keep' | 'never' | 'after'
   readonly seconds: string
   /** A save that may or may not have been applied. */
-  readonly unconfirmed?: Edit | undefined
+  readonly unconfirmed?: Write | undefined
   /** The user has changed nothing since that save. */
   readonly isAsSent?: boolean
 }

@@ -2,25 +2,26 @@
 import type { VNode } from 'preact'
 import { useLayoutEffect, useMemo, useState } from 'preact/hooks'
 import type { Permissions } from '../../keys-api.ts'
-import { dismiss, Overtaken, useAction } from '../shared/action.tsx'
-import { mayBeApplied } from '../shared/api.ts'
+import { dismiss, dismissOvertaken, Overtaken, useAction } from '../shared/action.tsx'
 import { Field, Problem } from '../shared/components.tsx'
 import { confirm, notify } from '../shared/dialogs.tsx'
+import { href, useRoute } from '../shared/route.ts'
 import { Difference } from './difference.tsx'
 import { type Draft, draftOf, useDraft } from './draft.ts'
-import {
-  ABSENT,
-  deleteEntry,
-  type Edit,
-  editOf,
-  type Entry,
-  expiryText,
-  isResultOf,
-  writeEntry,
-} from './entry.ts'
+import { ABSENT, type Entry, expiryOf, expiryText, readEntries } from './entry.ts'
 import { forbidden, may } from './permissions.ts'
 import { Switch } from './switch.tsx'
 import { type Format, FORMATS, guessFormat, jsonOf, labelOf, quoted } from './text.ts'
+import {
+  deletionOf,
+  isResultOf,
+  perform,
+  saveOf,
+  type Target,
+  type Ttl,
+  useLateResult,
+  useWrite,
+} from './write.ts'
 
 const rowsFor = (text: string): number => Math.max(4, text.split('\n', 18).length)
 
@@ -33,9 +34,32 @@ function ttlOf({ base: { expiresAt }, expiry, seconds }: Draft): number | null {
   return leftMs / 1000
 }
 
+/** A new key was not created, because its name is taken. */
+class KeyExists extends Error {
+  readonly key: string
+
+  constructor(key: string) {
+    super(`The key ${labelOf(key)} exists already.`)
+    this.key = key
+  }
+}
+
+function ExistingKey({ name }: { readonly name: string }): VNode {
+  const { prefix, search } = useRoute().params
+  return (
+    <p class="notice bad" role="alert">
+      <strong>Exists already.</strong> The key{' '}
+      <a class="mono" href={href('keys', { prefix, search, key: name })}>
+        {labelOf(name)}
+      </a>{' '}
+      was not changed.
+    </p>
+  )
+}
+
 interface EditorProps {
   readonly name: string
-  /** The user is still choosing the name, so `entry` was not read from the store. */
+  /** The user is still choosing the name, so `entry` is `ABSENT`, unless it is the result of an unconfirmed save. */
   readonly isNew?: boolean
   readonly entry: Entry
   readonly permissions: Permissions
@@ -45,6 +69,7 @@ interface EditorProps {
 
 export function Editor({ name, isNew = false, entry, permissions, onWrite }: EditorProps): VNode {
   const [edited, setDraft] = useDraft(isNew ? undefined : name)
+  const [, setDraftOfKey] = useDraft(name)
   const stored = useMemo(() => draftOf(name, entry), [name, entry.revision])
   const draft = edited ?? stored
   const format = draft.format ?? guessFormat(draft.text)
@@ -53,60 +78,73 @@ export function Editor({ name, isNew = false, entry, permissions, onWrite }: Edi
   const hasTtl = draft.base.expiresAt !== undefined
   const label = <code>{labelOf(name)}</code>
   const saving = `Saving ${labelOf(name)}`
+  const deleting = `Deleting ${labelOf(name)}`
+  const writeDeletion = useWrite(deleting, entry)
   // The watch may report the user's own write before its response arrives.
   const [isWriting, setWriting] = useState(false)
-  const hasConflict = draft.base.revision !== entry.revision && !isWriting
+  const isSavedLate = draft.unconfirmed !== undefined && isResultOf(draft.unconfirmed, entry)
+  const hasConflict = draft.base.revision !== entry.revision && !isWriting && !isSavedLate
   const isUnchanged = edited === undefined && entry.revision > 0
 
   function edit(fields: Partial<Draft>): void {
-    // "Overwrite anyway" would write the draft as it was before this change.
-    if (anyway) dismiss(saving)
+    dismissOvertaken()
     setDraft({ ...draft, ...fields, isAsSent: false })
   }
 
   function discard(): void {
+    dismissOvertaken()
     dismiss(saving)
     setDraft(undefined)
   }
 
-  // A save whose response was lost may show up much later, for example when the node is back.
+  /** @param laterDraft what the user has typed since the save, which remains an unsaved edit of the key. */
+  function showSaved(result: Entry, laterDraft?: Draft): void {
+    onWrite(result)
+    setDraft(undefined)
+    if (laterDraft !== undefined) setDraftOfKey({ ...laterDraft, base: result, unconfirmed: undefined })
+    notify(`Saved as revision ${result.revision}.`)
+  }
+
+  // The draft holds an unconfirmed save, so that it is still recognized after a look at another key.
+  useLateResult(saving, draft.unconfirmed, entry, () => showSaved(entry, draft.isAsSent ? undefined : draft))
+
+  // Without a key, "Delete anyway" could only hit one that is created later.
   useLayoutEffect(() => {
-    if (!hasConflict || draft.unconfirmed === undefined || !isResultOf(draft.unconfirmed, entry)) return
-    dismiss(saving)
-    setDraft(draft.isAsSent ? undefined : { ...draft, base: entry, unconfirmed: undefined })
-    notify(`Saved as revision ${entry.revision}.`)
-  }, [hasConflict, draft.unconfirmed, entry.revision])
+    if (entry.revision === 0 && anyway) dismiss(deleting)
+  }, [entry.revision, error])
 
   /** Resolves with false after a conflict. */
-  async function write(ttl: Edit['ttl'], ifRevision: number | null): Promise<boolean> {
+  async function write(target: Target, ttl: Ttl): Promise<boolean> {
     if (!mayWrite) throw forbidden(`write the key ${quoted(name)}`)
-    const sent = editOf(draft.base, jsonOf(draft.text, format), ttl)
-    const written = await writeEntry(name, sent, ifRevision).catch((failure: unknown) => {
-      if (mayBeApplied(failure)) setDraft({ ...draft, unconfirmed: sent, isAsSent: true })
-      throw failure
-    })
-    onWrite(written)
-    if (written === undefined) return false
-    setDraft(undefined)
-    notify(`Saved as revision ${written.revision}.`)
-    return true
+    const sent = saveOf(target, jsonOf(draft.text, format), ttl)
+    // Look before creating a key. Afterwards, an older key with the same value would pass for the result of this write.
+    const [existing = ABSENT] =
+      target.base.revision === 0 && !target.isForced ? await readEntries([name]) : []
+    let result: Entry | undefined
+    if (existing.revision === 0)
+      result = await perform(sent, () => setDraft({ ...draft, unconfirmed: sent, isAsSent: true }))
+    else if (draft.unconfirmed && draft.isAsSent && isResultOf(draft.unconfirmed, existing)) result = existing
+    if (result === undefined) onWrite(undefined)
+    else showSaved(result)
+    return result !== undefined
   }
 
   async function save(): Promise<void> {
-    setWriting(!hasConflict)
     const ttl = draft.expiry === 'keep' ? 'keep' : ttlOf(draft)
-    if (await write(ttl, draft.base.revision).finally(() => setWriting(false))) return
-    if (isNew) throw new Error(`The key ${labelOf(name)} exists already.`)
+    setWriting(!hasConflict)
+    if (await write({ key: name, base: draft.base }, ttl).finally(() => setWriting(false))) return
+    if (isNew) throw new KeyExists(name)
     notify('Not saved: the key has changed.')
   }
 
-  async function overwrite(ifRevision: number | null): Promise<void> {
-    if (!(await write(ttlOf(draft), ifRevision)))
-      throw new Overtaken('saved', 'Overwrite anyway', () => overwrite(null))
+  async function overwrite(isForced = false): Promise<void> {
+    if (!(await write({ key: name, base: entry, isForced }, ttlOf(draft))))
+      throw new Overtaken('saved', 'Overwrite anyway', () => overwrite(true))
   }
 
   async function askToOverwrite(): Promise<void> {
-    const { json, expiresAt } = editOf(draft.base, jsonOf(draft.text, format), ttlOf(draft))
+    const json = jsonOf(draft.text, format)
+    const expiresAt = expiryOf(ttlOf(draft))
     const text = (
       <div class="stack">
         <p>Your edit replaces the other change of {label}:</p>
@@ -117,21 +155,23 @@ export function Editor({ name, isNew = false, entry, permissions, onWrite }: Edi
         </p>
       </div>
     )
-    if (await confirm({ title: 'Overwrite the other change?', text, action: 'Overwrite' }))
-      await overwrite(entry.revision)
+    if (await confirm({ title: 'Overwrite the other change?', text, action: 'Overwrite' })) await overwrite()
   }
 
-  async function remove(ifRevision: number | null): Promise<void> {
-    const isDeleted = await deleteEntry(name, ifRevision)
-    onWrite(isDeleted ? ABSENT : undefined)
-    if (!isDeleted) throw new Overtaken('deleted', 'Delete anyway', () => remove(null))
-    setDraft(undefined)
-    notify('Deleted.')
+  async function remove(isForced = false): Promise<void> {
+    const isDeleted = await writeDeletion(deletionOf({ key: name, base: entry, isForced }), () => {
+      onWrite(ABSENT)
+      setDraft(undefined)
+      notify('Deleted.')
+    })
+    if (isDeleted) return
+    onWrite(undefined)
+    throw new Overtaken('deleted', 'Delete anyway', () => remove(true))
   }
 
   async function askToRemove(): Promise<void> {
     const text = <p>{label} can be brought back from its history, for as long as that is kept.</p>
-    if (await confirm({ title: 'Delete this key?', text, action: 'Delete' })) await remove(entry.revision)
+    if (await confirm({ title: 'Delete this key?', text, action: 'Delete' })) await remove()
   }
 
   const submit = (event: Event): void => {
@@ -143,14 +183,18 @@ export function Editor({ name, isNew = false, entry, permissions, onWrite }: Edi
       type="button"
       class="danger last"
       aria-disabled={isBusy}
-      onClick={() => run(`Deleting ${labelOf(name)}`, askToRemove)}
+      onClick={() => run(deleting, askToRemove)}
     >
       Delete…
     </button>
   )
   const problem = (
     <>
-      <Problem error={error ?? entry.refusal} />
+      {error instanceof KeyExists ? (
+        <ExistingKey name={error.key} />
+      ) : (
+        <Problem error={error ?? entry.refusal} />
+      )}
       {anyway && <div class="toolbar">{anyway}</div>}
     </>
   )
@@ -197,11 +241,14 @@ export function Editor({ name, isNew = false, entry, permissions, onWrite }: Edi
       <div class="toolbar">
         <Field label="Type">
           <select
-            value={format}
+            value={format ?? ''}
             onChange={({ currentTarget }) => edit({ format: currentTarget.value as Format })}
           >
+            {format === undefined && <option value="">Choose…</option>}
             {Object.entries(FORMATS).map(([value, title]) => (
-              <option value={value}>{title}</option>
+              <option key={value} value={value}>
+                {title}
+              </option>
             ))}
           </select>
         </Field>

@@ -11,6 +11,7 @@ import { Difference } from './difference.tsx'
 import { type Entry, refusedValueOf } from './entry.ts'
 import { usePaced } from './live.ts'
 import { labelOf } from './text.ts'
+import { revertOf, useWrite } from './write.ts'
 
 const STEP = 10
 
@@ -49,6 +50,12 @@ async function loadPage(
     const { revision, refusal } = refused
     return { changes: [{ revision, refusal }], next: revision, oldest: 0 }
   }
+}
+
+/** False if the key has no known changes. It loads only one page, so a long search of the history counts as true. */
+export async function mayHaveHistory(key: string, signal: AbortSignal): Promise<boolean> {
+  const { changes, earliest, next, beforeGap } = await loadPage({ key, before: undefined, limit: 1 }, signal)
+  return changes.length > 0 || earliest !== undefined || next !== null || beforeGap !== undefined
 }
 
 /** Loads one change more than is shown, as the base of the last difference. A page of the API may be short. */
@@ -149,17 +156,21 @@ export function History({ name, entry, mayRevert, onRevert }: HistoryProps): VNo
   useEffect(() => history.refresh(), [entry.revision])
   const names = useTokenNames(history.data?.changes.map(({ actor }) => actor))
   const { run, error, anyway } = useAction()
+  const reverting = `Reverting ${labelOf(name)}`
+  const write = useWrite(reverting, entry)
 
-  async function write(revision: number, ifRevision?: number): Promise<void> {
-    const { ok } = await call<{ ok: boolean }>('POST', 'revert', {
-      body: { key: name, revision, ifRevision },
+  async function revert(target: Change, isForced = false): Promise<void> {
+    const isReverted = await write(revertOf({ key: name, base: entry, isForced }, target), () => {
+      onRevert()
+      notify(`Reverted to revision ${target.revision}.`)
     })
+    if (isReverted) return
     onRevert()
-    if (!ok) throw new Overtaken('reverted', 'Revert anyway', () => write(revision))
-    notify(`Reverted to revision ${revision}.`)
+    throw new Overtaken('reverted', 'Revert anyway', () => revert(target, true))
   }
 
-  async function revert({ revision, value, ttl }: Change): Promise<void> {
+  async function askToRevert(target: Change): Promise<void> {
+    const { revision, value, ttl } = target
     const text = (
       <div class="stack">
         <p>
@@ -169,8 +180,8 @@ export function History({ name, entry, mayRevert, onRevert }: HistoryProps): VNo
         <Difference before={entry.value} after={value} />
       </div>
     )
-    if (!(await confirm({ title: `Revert to revision ${revision}?`, text, action: 'Revert' }))) return
-    await write(revision, entry.revision)
+    if (await confirm({ title: `Revert to revision ${revision}?`, text, action: 'Revert' }))
+      await revert(target)
   }
 
   function showOlder(): void {
@@ -200,7 +211,7 @@ export function History({ name, entry, mayRevert, onRevert }: HistoryProps): VNo
                         ? undoTarget(changes, entry)
                         : change
                   }
-                  onRevert={(target) => run(`Reverting ${labelOf(name)}`, () => revert(target))}
+                  onRevert={(target) => run(reverting, () => askToRevert(target))}
                 />
               </Fragment>
             ))}

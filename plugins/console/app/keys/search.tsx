@@ -5,9 +5,12 @@ import { type NameList, searchPattern } from '../../keys-api.ts'
 import { call } from '../shared/api.ts'
 import { Problem } from '../shared/components.tsx'
 import { count } from '../shared/format.ts'
-import { isTransient, RETRY_MS } from '../shared/hooks.ts'
+import { isTransient, RETRY_MS, useLoad } from '../shared/hooks.ts'
 import { Pager } from '../shared/pager.tsx'
+import { href } from '../shared/route.ts'
+import { mayHaveHistory } from './history.tsx'
 import { useLive } from './live.ts'
+import { may } from './permissions.ts'
 import { type ListProps, loadPreviews, PAGE_ITEMS, Rows } from './rows.tsx'
 import { labelOf, quoted } from './text.ts'
 
@@ -26,6 +29,27 @@ function marked(name: string, search: string): ComponentChildren {
   const match = label === name ? searchPattern(search).exec(name) : null
   if (match === null) return label
   return [name.slice(0, match.index), <mark>{match[0]}</mark>, name.slice(match.index + match[0].length)]
+}
+
+/** A deleted key is in no list, and the node finds a history only by the key's whole name. So the search tries that name. */
+function DeletedKey(
+  props: Omit<ListProps, 'feed'> & Pick<NameList, 'items'> & { readonly search: string },
+): VNode | null {
+  const { permissions, prefix, search, items } = props
+  const key = search.startsWith(prefix) ? search : prefix + search
+  const mayBeDeleted = may(permissions, 'read', key) && !items.some(({ name }) => name === key)
+  const { data: hasHistory } = useLoad(
+    async (signal) => mayBeDeleted && mayHaveHistory(key, signal),
+    [key, mayBeDeleted],
+  )
+  if (hasHistory)
+    return (
+      <a href={href('keys', { prefix: prefix || undefined, search, key })}>
+        History of the key {labelOf(key)}
+      </a>
+    )
+  if (hasHistory === undefined || items.length > 0) return null
+  return <p class="muted">To find a deleted key, search for its whole name.</p>
 }
 
 export function SearchResults({
@@ -97,6 +121,7 @@ export function SearchResults({
           onWrite={previews.reload}
         />
       )}
+      {isComplete && starts.length === 0 && <DeletedKey {...{ permissions, prefix, search, items }} />}
       <Pager starts={starts} next={(isComplete && next) || undefined} onChange={turnTo} />
     </>
   )

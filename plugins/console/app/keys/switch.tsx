@@ -4,8 +4,9 @@ import { useState } from 'preact/hooks'
 import { useAction } from '../shared/action.tsx'
 import { Problem } from '../shared/components.tsx'
 import { notify } from '../shared/dialogs.tsx'
-import { editOf, type Entry, writeEntry } from './entry.ts'
+import type { Entry } from './entry.ts'
 import { labelOf } from './text.ts'
+import { saveOf, useWrite } from './write.ts'
 
 interface SwitchProps {
   readonly name: string
@@ -21,14 +22,19 @@ export function Switch({ name, entry, isDisabled = false, onWrite }: SwitchProps
   const shown = written !== undefined && written.revision > entry.revision ? written : entry
   const isOn = shown.value === true
   const { run, isBusy, error } = useAction()
+  const switching = `Switching ${labelOf(name)}`
+  const write = useWrite(switching, entry)
 
-  async function flip(): Promise<void> {
-    const result = await writeEntry(name, editOf(shown, `${!isOn}`, 'keep'), shown.revision)
+  function show(result: Entry | undefined): void {
     setWritten(result)
     onWrite(result)
     notify(
       `${labelOf(name)} ${result === undefined ? 'has changed meanwhile, and was not switched' : `is now ${!isOn}`}.`,
     )
+  }
+
+  async function flip(): Promise<void> {
+    if (!(await write(saveOf({ key: name, base: shown }, `${!isOn}`, 'keep'), show))) show(undefined)
   }
 
   return (
@@ -40,7 +46,7 @@ export function Switch({ name, entry, isDisabled = false, onWrite }: SwitchProps
         aria-label={labelOf(name)}
         aria-checked={isOn}
         aria-disabled={isDisabled || isBusy}
-        onClick={() => isDisabled || run(`Switching ${labelOf(name)}`, flip)}
+        onClick={() => isDisabled || run(switching, flip)}
       >
         <span aria-hidden="true">{`${isOn}`}</span>
       </button>

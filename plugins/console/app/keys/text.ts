@@ -1,5 +1,7 @@
 /** Keys and values as text. Values are in the tagged JSON of the HTTP API, which expresses every type exactly. */
 
+import { isChangedNumber } from '../../../../engine/helpers/typed-number.ts'
+
 export const FORMATS = { json: 'JSON', string: 'String', crlf: 'String with CRLF' } as const
 export type Format = keyof typeof FORMATS
 
@@ -10,11 +12,21 @@ export function formatOf(value: unknown): Format {
   return /\r(?!\n)|(?<!\r)\n/.test(value) ? 'json' : 'crlf'
 }
 
-/** For a new value: JSON if it parses, as `concord put` decides, or begins like JSON, so that a typo in it is reported. */
-export function guessFormat(text: string): Format {
-  return /^\s*(?:[[{"]|(?:true|false|null|-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?)\s*$)/.test(text)
-    ? 'json'
-    : 'string'
+/**
+ * Chooses the format of a new value as `concord put` does: JSON if it parses, and otherwise a string. Text that only
+ * begins like JSON also counts as JSON, so that a typo in it is reported.
+ *
+ * @returns undefined for a number that would not come back as typed, such as `1.10`. The user must then choose.
+ */
+export function guessFormat(text: string): Format | undefined {
+  let value: unknown
+  try {
+    value = JSON.parse(text)
+  } catch {
+    return /^\s*[[{"]/.test(text) ? 'json' : 'string'
+  }
+  // A long integer is no matter of choice: the node refuses it as JSON if it would lose digits.
+  return isChangedNumber(text, value) && !/^\s*-?\d{16,}\s*$/.test(text) ? undefined : 'json'
 }
 
 /** @param value undefined for an absent key. */
@@ -24,7 +36,12 @@ export function textOf(value: unknown, format: Format): string {
 }
 
 /** JSON is passed on as typed, so that the node refuses duplicate fields and numbers that would lose digits. */
-export function jsonOf(text: string, format: Format): string {
+export function jsonOf(text: string, format: Format | undefined): string {
+  if (format === undefined) {
+    throw new Error(
+      `The value ${text.trim()} would come back as the number ${Number(text)}. Choose the type String to keep the text, or JSON to store the number.`,
+    )
+  }
   if (format !== 'json') return JSON.stringify(format === 'crlf' ? text.replaceAll('\n', '\r\n') : text)
   try {
     JSON.parse(text)

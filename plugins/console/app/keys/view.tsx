@@ -4,6 +4,7 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { grantedWithin, type Permissions } from '../../keys-api.ts'
 import { Field, Panel, Problem, Show } from '../shared/components.tsx'
 import { useEscape } from '../shared/escape.ts'
+import { RETRY_MS, useLoad } from '../shared/hooks.ts'
 import { navigate, useRoute } from '../shared/route.ts'
 import { draftOf, useDraft } from './draft.ts'
 import { Editor } from './editor.tsx'
@@ -14,6 +15,7 @@ import { type Feed, useFeed, useLive } from './live.ts'
 import { forbidden, may, usePermissions, writableWithin } from './permissions.ts'
 import { SearchResults } from './search.tsx'
 import { labelOf, quoted } from './text.ts'
+import { isResultOf, type Write } from './write.ts'
 
 const TYPING_MS = 200
 
@@ -60,6 +62,16 @@ function OpenKey({ name, permissions, close, feed }: DetailProps & { readonly fe
   )
 }
 
+/** Polls for the key that an unconfirmed write may have created. Returns `ABSENT` until the key is found. */
+function useCreatedEntry(unconfirmed: Write | undefined): Entry {
+  const load = async (signal: AbortSignal): Promise<Entry | undefined> => {
+    if (unconfirmed === undefined) return undefined
+    const entries = await readEntries([unconfirmed.key], signal)
+    return entries.find((entry) => isResultOf(unconfirmed, entry))
+  }
+  return useLoad(load, [unconfirmed], unconfirmed && RETRY_MS).data ?? ABSENT
+}
+
 function NewKey({
   name: start,
   permissions,
@@ -69,6 +81,7 @@ function NewKey({
 }: DetailProps & { readonly onClose: () => void; readonly onCreate: (key: string) => void }): VNode {
   const [draft, setDraft] = useDraft(undefined)
   const name = draft?.name ?? start
+  const createdEntry = useCreatedEntry(draft?.unconfirmed)
   const discard = (): void => {
     setDraft(undefined)
     onClose()
@@ -78,6 +91,12 @@ function NewKey({
   const input = useRef<HTMLInputElement>(null)
   const onWrite = (entry: Entry | undefined): void => {
     if (entry !== undefined && input.current !== null) onCreate(name)
+  }
+  // Enter would submit the form, and so create the key with an empty value.
+  const moveToValue = (event: KeyboardEvent): void => {
+    if (event.key !== 'Enter' || event.isComposing) return
+    event.preventDefault()
+    input.current!.form!.querySelector('textarea')!.focus()
   }
   return (
     <Panel title="New key" actions={close}>
@@ -91,8 +110,13 @@ function NewKey({
           autocapitalize="off"
           value={name}
           onInput={({ currentTarget }) =>
-            setDraft({ ...(draft ?? draftOf(start, ABSENT)), name: currentTarget.value })
+            setDraft({
+              ...(draft ?? draftOf(start, ABSENT)),
+              name: currentTarget.value,
+              unconfirmed: undefined,
+            })
           }
+          onKeyDown={moveToValue}
         />
       </Field>
       {labelOf(name) !== name && (
@@ -100,7 +124,7 @@ function NewKey({
           The exact name is <code>{labelOf(name)}</code>.
         </p>
       )}
-      <Editor name={name} isNew entry={ABSENT} permissions={permissions} onWrite={onWrite} />
+      <Editor name={name} isNew entry={createdEntry} permissions={permissions} onWrite={onWrite} />
     </Panel>
   )
 }

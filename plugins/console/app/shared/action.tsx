@@ -69,6 +69,13 @@ export class Overtaken extends Error {
   }
 }
 
+/**
+ * Removes the buttons that insist, and their errors. Such a button writes without a further question, so it must not
+ * stay once the user has turned to something else.
+ */
+export const dismissOvertaken = (): void =>
+  forget(({ error, owner }) => error instanceof Overtaken && owner !== undefined)
+
 export interface Action {
   /**
    * Starts `work`, unless the previous work is still in progress.
@@ -107,6 +114,7 @@ export function useAction(): Action {
     owner.isRunning = true
     setBusy(true)
     forget((failure) => failure.owner === owner || failure.title === title)
+    dismissOvertaken()
     void work()
       .catch((error: Error) => report(title, error))
       .finally(() => {

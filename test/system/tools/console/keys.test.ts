@@ -75,7 +75,7 @@ test('the Keys view', MANY_SUBTESTS, async (t) => {
     await typeInto(page.getByRole('textbox', { name: 'Key', exact: true }), key)
     await typeInto(valueOf(page), 'false')
     await press(button(page, 'Create'))
-    await shows(page.getByRole('alert'), 'exists already')
+    await shows(page.getByRole('alert'), 'Exists already.')
     await typeInto(page.getByRole('textbox', { name: 'Key', exact: true }), 'flags/dark')
     await press(button(page, 'Create'))
     await shows(keysOf(page), 'dark')
