@@ -86,6 +86,8 @@ export function limit(
   const { reserve, ...plain } = options
   if (reserve !== undefined) checkReserve({ reserve }, 'limit')
   const { window, algorithm = 'fixed-window', cost = 1 } = options
+  // Such a call is refused whatever the counter holds, so its refusal must not drop the permits of other calls.
+  if (cost > options.limit) return limits.take({ ...plain, key })
   // A permit is used later than it was counted. Sliding windows and token buckets free units as time passes, so the
   // store must be told how much later that can be. A fixed window counts all units until its end anyway.
   const isFixedWindow = algorithm === 'fixed-window'

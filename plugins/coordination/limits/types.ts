@@ -35,8 +35,11 @@ export type LimitWhenFull = 'error' | 'allow' | 'refuse'
  */
 export interface LimitOptions extends WriteOptions {
   /**
-   * How many units are allowed in each window, as a whole number from 1. If you change the limit, the count so far is
+   * How many units are allowed in each window, as a whole number from 0. If you change the limit, the count so far is
    * kept and compared with the new limit.
+   *
+   * A call with the limit 0, or with a `cost` above the limit, is always refused. It neither reads nor changes the
+   * counter, and begins no block. In its result, `remaining` and `used` are 0, and `resetMs` is the whole window.
    */
   readonly limit: number
   /** The length of the window, in seconds, from 0.001 seconds to 100 years. It is rounded to milliseconds. */
@@ -44,7 +47,7 @@ export interface LimitOptions extends WriteOptions {
   /** How calls are counted. Default `fixed-window`. */
   readonly algorithm?: LimitAlgorithm | undefined
   /**
-   * How many units this call uses, as a whole number up to `limit`. Default 1. A cost of 0 counts nothing, and only
+   * How many units this call uses, as a whole number. Default 1. A cost of 0 counts nothing, and only
    * tells you whether a call with a cost of 1 would be allowed. A negative cost gives units back.
    */
   readonly cost?: number | undefined

@@ -125,12 +125,11 @@ test('invalid limits are refused before anything is proposed; the grant follows 
     ['', valid, /key: found "", expected a non-empty string/],
     ['x'.repeat(513), valid, /key: found .* 512 bytes/],
     ['k', undefined, /options: found undefined/],
-    ['k', { ...valid, limit: 0 }, /limit: found 0/],
+    ['k', { ...valid, limit: -1 }, /limit: found -1/],
     ['k', { ...valid, limit: 1.5 }, /limit: found 1.5/],
     ['k', { ...valid, window: '1m' }, /window: found "1m"/],
     ['k', { ...valid, window: 1e-4 }, /window: found 0.0001/],
     ['k', { limit: 5, windowMs: 1000 }, /found "windowMs".* Did you mean "window", in seconds\?/],
-    ['k', { ...valid, cost: 6 }, /cost: found 6, expected at most the limit, 5/],
     ['k', { ...valid, algorithm: 'leaky' }, /algorithm: found "leaky"/],
   ] as const)
     await assert.rejects(db.limit(key, options as never), {
@@ -139,6 +138,19 @@ test('invalid limits are refused before anything is proposed; the grant follows 
       message,
     })
   await assert.rejects(db.limit('api/ada', { ...valid, token }), { code: 'FORBIDDEN' })
+  for (const algorithm of ['fixed-window', 'sliding-window', 'token-bucket'] as const) {
+    for (const never of [
+      { limit: 0 },
+      { limit: 0, cost: 0 },
+      { limit: 0, cost: -1 },
+      { cost: 6, reserve: 9 },
+    ]) {
+      const options = { ...valid, ...never, algorithm, blockFor: 60, token }
+      const refusal = { ok: false, remaining: 0, resetMs: 60_000, used: 0 }
+      assert.deepEqual(await db.limit('login/ada', options), refusal)
+      await assert.rejects(db.limit('api/ada', options), { code: 'FORBIDDEN' })
+    }
+  }
   assert.equal((await db.status()).lastIndex, lastIndex)
   assert.equal((await db.limit('login/ada', { ...valid, token })).remaining, 4)
   assert.equal(await db.resetLimit('login/ada', { token }), true)

@@ -104,6 +104,6 @@ asAdmin('can-i', 'answers for the token of the caller', async (project, reader) 
     by: 'role readers',
     prefix: 'user/1',
   })
-  assert.equal((await project.json('read', 'user/00000')).allowed, false)
+  assert.equal(JSON.parse((await project.exitsWith(6, 'read', 'user/00000')).stdout).allowed, false)
   project.env['CONCORD_TOKEN'] = ADMIN
 })
