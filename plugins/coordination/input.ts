@@ -25,9 +25,13 @@ export function checkName(field: string, name: unknown): string {
  *
  * @throws `INVALID_TTL`
  */
-export function checkTtl(field: string, ttl: unknown): number {
+export function checkTtl(field: string, ttl: unknown, maxTtl: number = MAX_TTL): number {
   if (ttl === undefined) return DEFAULT_TTL
-  if (typeof ttl === 'number' && ttl >= MIN_TTL && ttl <= MAX_TTL) return ttl
-  const text = `${field}: found ${describe(ttl)}, expected seconds from ${MIN_TTL} to ${MAX_TTL}`
+  if (typeof ttl === 'number' && ttl >= MIN_TTL && ttl <= maxTtl) return ttl
+  const isTooLong = typeof ttl === 'number' && ttl > maxTtl
+  const hint = isTooLong
+    ? '. It is not in milliseconds, and need not cover your work, because it is renewed'
+    : ''
+  const text = `${field}: found ${describe(ttl)}, expected seconds from ${MIN_TTL} to ${maxTtl}${hint}`
   throw new ConcordError('INVALID_TTL', text)
 }

@@ -2,6 +2,8 @@
 import { hostname } from 'node:os'
 import { ConcordError, type PluginCommand } from '../../../engine/plugin.ts'
 import { DEFAULT_TTL } from '../input.ts'
+import { ALLOWS_LONG_TTL } from './input.ts'
+import type { HeldLock } from './types.ts'
 
 /** The lock's signal aborts a tenth of the TTL before the lock can pass on. The command gets half of that to exit. */
 const GRACE_SHARE = 0.05
@@ -47,7 +49,7 @@ export const lockVerb: PluginCommand = {
     const value = { host: hostname(), pid: process.pid }
     const { store } = await call.connect()
     const options = { ttl, waitMs, permits, value, signal: call.signal }
-    await store.lock(call.arguments['NAME'] as string, options, ({ name, token, guard, signal }) =>
+    const runCommand = ({ name, token, guard, signal }: HeldLock): Promise<unknown> =>
       call.runCommand({
         env: {
           CONCORD_LOCK_NAME: name,
@@ -56,7 +58,11 @@ export const lockVerb: PluginCommand = {
         },
         signal,
         graceMs: Math.min(GRACE_SHARE * ttl * 1000, MAX_GRACE_MS),
-      }),
+      })
+    await store.lock(
+      call.arguments['NAME'] as string,
+      options,
+      Object.assign(runCommand, { [ALLOWS_LONG_TTL]: true }),
     )
   },
 }

@@ -12,6 +12,31 @@ import { coordinated, track } from './lock-fixture.ts'
 holdTimeDuringRealWork()
 
 describe('a lock', () => {
+  test('waits for its own timeoutMs if it has no waitMs, unlike a candidate', async (t) => {
+    const { cluster, leader } = await coordinated(t, 1)
+    const { db } = leader
+    await db.lock('job')
+    const limited = track(db.lock('job', { timeoutMs: 2000 }))
+    const longer = track(db.lock('job', { timeoutMs: 2000, waitMs: 9000 }))
+    const endless = track(db.with({ timeoutMs: 2000 }).lock('job'))
+    await db.elect('job', { timeoutMs: 2000, onError: assert.ifError })
+    await cluster.advance(1900)
+    assert.equal(limited.isDone, false)
+    await cluster.advance(3000)
+    assert.deepEqual([limited.error?.code, longer.isDone, endless.isDone], ['LOCK_HELD', false, false])
+    assert.equal((await db.locks.list())[0]!.waiting, 3)
+    await assert.rejects(db.lock('job', { timeoutMs: -1 }), { code: 'INVALID_OPTION', message: /timeoutMs/ })
+  })
+
+  test('has a TTL of at most an hour, as has an election', async (t) => {
+    const { db } = (await coordinated(t, 1)).leader
+    const refusal = { code: 'INVALID_TTL', message: /found 3601, expected seconds from 0.1 to 3600/ }
+    await assert.rejects(db.lock('job', { ttl: 3601 }), refusal)
+    await assert.rejects(db.elect('job', { ttl: 3601 }), refusal)
+    await db.lock('job', { ttl: 3600 })
+    assert.equal((await db.locks.enqueue({ name: 'other', id: 'a', ttl: 86_400 })).state, 'held')
+  })
+
   test('takes two commands without contention, and leaves no key', async (t) => {
     const { db } = (await coordinated(t, 1)).leader
     const before = await db.status()

@@ -154,7 +154,7 @@ export const HOLDS: Holds = {
   },
 
   async lock({ name }, db) {
-    const [ttl, key] = [DAY, `locked/${name}`]
+    const [ttl, key] = [3600, `locked/${name}`]
     const holder = await db.lock(name, { ttl })
     const waiter = db
       .lock(name, { ttl, value: new Date(5) }, async ({ token, guard }) => {
@@ -188,8 +188,8 @@ export const HOLDS: Holds = {
 
   async election({ name }, db) {
     const observer = await db.observeLeader(name)
-    const first = await db.elect(name, { ttl: DAY, value: 'first' })
-    const second = await db.elect(name, { ttl: DAY, value: 'second' })
+    const first = await db.elect(name, { ttl: 3600, value: 'first' })
+    const second = await db.elect(name, { ttl: 3600, value: 'second' })
     const leads = async (value: string | undefined): Promise<void> => {
       const expected = [value, value === 'first', value === 'second']
       const found = (): unknown[] => [observer.leader?.value, first.isLeader, second.isLeader]
