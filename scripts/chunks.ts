@@ -29,6 +29,7 @@ export const CHUNKS: readonly Chunk[] = [
     // Small, and needed by commands that load nothing else of the chunks that would get them.
     'runtime/system/env-file.ts',
     'runtime/system/without-warnings.ts',
+    'runtime/config/validate/modes.ts',
     'runtime/config/validate/odd-paths.ts',
   ),
   inPlace('runtime/system/system-ports.ts'),

@@ -107,6 +107,8 @@ export interface MethodContext {
    * lock does, because they may be waiting for that operation.
    */
   readonly mayWait: boolean
+  /** Whether the mode of the config, or the `NODE_ENV` of the caller's process, is `production`. */
+  readonly isProduction: () => boolean
   /** The clock of the node or client; simulated in `testCluster`. */
   readonly clock: Clock
   /** Random numbers and ids; seeded in `testCluster`. */
@@ -122,6 +124,9 @@ export interface MethodContext {
    *
    * A method that waits for something must end when this signal aborts. Otherwise it delays `close()`, which
    * waits up to `shutdownMs` for each call in progress that has not called `onClose`.
+   *
+   * While `close()` waits, the store still accepts calls, so the signal may have aborted before your method starts.
+   * If the method opens something that lasts, such as a timer, begin it with `signal.throwIfAborted()`.
    */
   readonly signal: AbortSignal
   /**

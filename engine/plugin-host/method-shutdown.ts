@@ -7,16 +7,18 @@
  * 1. It aborts the signal.
  * 2. It waits for the calls in progress and the `finish` functions, for at most `shutdownMs`. Each `fn` starts as soon
  *    as its own `finish` has ended or that time is over, so one slow job does not delay the other cleanups.
- * 3. It waits for the `fn` functions, for at most `CLOSE_MS` more.
+ * 3. It waits for the calls that began during step 2, such as a `publish` that a job has not awaited. Steps 2 and 3
+ *    share `shutdownMs`. Later calls are not waited for, or steady traffic would always use up that time.
+ * 4. It waits for the `fn` functions, for at most `CLOSE_MS` more.
  *
- * | State    | Entered by             | `#closing` | Signal  | A new call is                            |
- * |----------|------------------------|------------|---------|------------------------------------------|
- * | open     |                        | unset      | live    | accepted, and `close` will wait for it   |
- * | closing  | `close`                | set        | aborted | accepted only while a tracked call runs  |
- * | aborted  | `abort` before `close` | unset      | aborted | refused. `close` then runs no cleanup.   |
+ * New calls are accepted until the last step has ended, because the work that `close` waits for may need them. A method
+ * that would open something lasting, such as a schedule, sees the aborted signal and refuses by itself.
+ *
+ * If `abort` comes before `close`, new calls are refused at once, and `close` runs no cleanup.
  */
 import { waitAtMost } from '../../core/base/time.ts'
 import { ConcordError } from '../../core/errors.ts'
+import { stopAwaitingCaller } from '../helpers/awaited-handler.ts'
 import { Bag } from '../helpers/bag.ts'
 import { CallsInProgress } from '../helpers/calls-in-progress.ts'
 import { stoppedError } from '../node/state-errors.ts'
@@ -34,6 +36,9 @@ interface Cleanup {
   readonly finish: (() => Promise<void>) | undefined
 }
 
+/** `finishing`, `draining` and `cleaning` are the steps 2, 3 and 4 of `close`. */
+type Stage = 'open' | 'finishing' | 'draining' | 'cleaning' | 'closed'
+
 export class MethodShutdown {
   readonly #clock: Clock
   readonly #shutdownMs: number
@@ -41,10 +46,14 @@ export class MethodShutdown {
   readonly signal: AbortSignal = this.#abort.signal
   /** The calls that began before `close`, and have neither ended nor registered a cleanup. */
   readonly #trackedCalls = new CallsInProgress()
+  /** The same for the calls that began during step 2. */
+  readonly #lateCalls = new CallsInProgress()
   readonly #cleanups = new Bag<Cleanup>()
-  /** Set once `close` has begun. `result` is what every call of `close` returns. */
-  #closing: { readonly result: Promise<void> | undefined } | undefined
-  /** How long step 2 has taken. Written only by this class. */
+  readonly #runningCleanups = new CallsInProgress()
+  #stage: Stage = 'open'
+  /** What every call of `close` returns. */
+  #closed: Promise<void> | undefined
+  /** How long steps 2 and 3 have taken. Written only by this class. */
   waitedMs = 0
 
   constructor(clock: Clock, shutdownMs: number) {
@@ -56,29 +65,33 @@ export class MethodShutdown {
     return this.#trackedCalls.size > 0
   }
 
-  /** Refuses a call after the signal has aborted. */
+  /** Refuses a call after the signal has aborted, unless `close` is still waiting. */
   throwIfClosed(): void {
-    // A call that `close` waits for may need another method to finish, and that call cannot be told from a new one.
-    if (this.#closing !== undefined && this.hasTrackedCalls) return
-    this.signal.throwIfAborted()
+    if (this.#stage === 'open' || this.#stage === 'closed') this.signal.throwIfAborted()
   }
 
   /**
-   * Makes `close` wait for a call, unless `close` has begun already. Returns the function that ends this wait, which
-   * may be called more than once.
+   * Makes `close` wait for a call, unless step 2 is over. Returns the function that ends this wait, which may be called
+   * more than once.
    */
   trackCall(): () => void {
-    let isTracked = this.#closing === undefined
-    if (isTracked) this.#trackedCalls.begin()
+    let calls: CallsInProgress | undefined
+    if (this.#stage === 'open') calls = this.#trackedCalls
+    if (this.#stage === 'finishing') calls = this.#lateCalls
+    calls?.begin()
     return () => {
-      if (isTracked) this.#trackedCalls.end()
-      isTracked = false
+      calls?.end()
+      calls = undefined
     }
   }
 
   /** Returns the function that removes the cleanup. */
   addCleanup(cleanup: Cleanup): () => void {
-    return this.#cleanups.add(cleanup)
+    if (this.#stage !== 'cleaning') return this.#cleanups.add(cleanup)
+    // The other cleanups have started already. Start this one as soon as its method has got the returned function.
+    let isRemoved = false
+    this.#awaitCleanup(Promise.resolve().then(() => (isRemoved ? undefined : cleanup.run())))
+    return () => void (isRemoved = true)
   }
 
   abort(cause?: unknown): void {
@@ -90,39 +103,55 @@ export class MethodShutdown {
   /**
    * Returns undefined if there is nothing to wait for, so that the store can stop synchronously. Takes care that the
    * listeners of the signal may unregister a cleanup, or call `close` again.
+   *
+   * Every call of `db.close()` must get here, not only the first. It may come from a handler that the first waits for.
    */
   close(): Promise<void> | undefined {
-    if (this.#closing !== undefined) return this.#closing.result
-    if (this.signal.aborted) return undefined
+    stopAwaitingCaller(this.signal)
+    if (this.signal.aborted) return this.#closed
     const cleanups = [...this.#cleanups]
     const hasWork = cleanups.length > 0 || this.hasTrackedCalls
     const cleanedUp = hasWork ? Promise.withResolvers<void>() : undefined
     // A listener's `close` must find the promise, or its caller would stop the store at once.
-    this.#closing = { result: cleanedUp?.promise }
+    this.#closed = cleanedUp?.promise
+    this.#stage = hasWork ? 'finishing' : 'closed'
     this.abort()
-    if (cleanedUp === undefined) return undefined
-    cleanedUp.resolve(this.#cleanUp(cleanups))
-    return cleanedUp.promise
+    cleanedUp?.resolve(this.#cleanUp(cleanups))
+    return this.#closed
   }
 
-  /** Steps 2 and 3. */
+  /** Steps 2 to 4. */
   async #cleanUp(cleanups: readonly Cleanup[]): Promise<void> {
     const clock = this.#clock
     const startedMs = clock.monotonicMs()
     const jobs = cleanups.map(({ run, finish }) => ({ run, finishing: finish?.() }))
     const finishes = jobs.flatMap(({ finishing }) => finishing ?? [])
-    const allWork = Promise.allSettled([this.#trackedCalls.idle(), ...finishes])
-    const finishedOrOverdue = waitAtMost(clock, this.#shutdownMs, allWork)
-    const runs = jobs.map(({ run, finishing }) =>
-      finishing === undefined ? run() : Promise.race([finishing, finishedOrOverdue]).then(run),
-    )
+    const finishedOrOverdue = waitAtMost(clock, this.#shutdownMs, this.#finishAndDrain(finishes))
+    for (const { run, finishing } of jobs)
+      this.#awaitCleanup(
+        finishing === undefined ? run() : Promise.race([finishing, finishedOrOverdue]).then(run),
+      )
     await finishedOrOverdue
     this.waitedMs = Math.floor(clock.monotonicMs() - startedMs)
 
-    // A call that was still in progress may have registered a cleanup during the wait.
+    this.#stage = 'cleaning'
+    // A call may have registered a cleanup during the wait.
     const startedCleanups = new Set(cleanups)
     const lateCleanups = [...this.#cleanups].filter((cleanup) => !startedCleanups.has(cleanup))
-    for (const { run } of lateCleanups) runs.push(run())
-    await waitAtMost(clock, CLOSE_MS, Promise.all(runs))
+    for (const { run } of lateCleanups) this.#awaitCleanup(run())
+    await waitAtMost(clock, CLOSE_MS, this.#runningCleanups.idle())
+    this.#stage = 'closed'
+  }
+
+  /** Steps 2 and 3, without their time limit. */
+  async #finishAndDrain(finishes: readonly Promise<void>[]): Promise<void> {
+    await Promise.all([this.#trackedCalls.idle(), ...finishes])
+    if (this.#stage === 'finishing') this.#stage = 'draining'
+    await this.#lateCalls.idle()
+  }
+
+  #awaitCleanup(running: Promise<void>): void {
+    this.#runningCleanups.begin()
+    void running.then(() => this.#runningCleanups.end())
   }
 }

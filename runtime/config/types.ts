@@ -34,7 +34,7 @@ export interface CoreOptions {
   readonly snapshot?: SnapshotOptions | undefined
   readonly log?: LogOptions | undefined
   /**
-   * How long `close()` waits for unfinished work in total. It first waits for your callbacks that are running under a lock, and then for the store calls that are still in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
+   * How long `close()` waits for unfinished work in total. It first waits for your running jobs, such as a function under a lock or a handler of `subscribe`, and then for the store calls that are still in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
    */
   readonly shutdownMs?: number | undefined
   /**
@@ -345,7 +345,7 @@ export interface CoreConfig {
   readonly snapshot: SnapshotConfig
   readonly log: LogConfig
   /**
-   * How long `close()` waits for unfinished work in total. It first waits for your callbacks that are running under a lock, and then for the store calls that are still in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
+   * How long `close()` waits for unfinished work in total. It first waits for your running jobs, such as a function under a lock or a handler of `subscribe`, and then for the store calls that are still in progress. (default 10000; 0 to 2 147 483 647; milliseconds)
    */
   readonly shutdownMs: number
   /**

@@ -92,8 +92,9 @@ export interface Concord extends Store, AsyncDisposable {
    * Stops the node cleanly. Later calls on the store reject with `STOPPED`, but it is safe to call `close` again. The
    * node takes these steps:
    *
-   * 1. It ends what you have opened through plugins, such as mirrors and locks. A function that is running under a lock
-   *    gets up to `shutdownMs` (an option of the config) to finish.
+   * 1. It ends what you have opened through plugins, such as mirrors and locks. A running job, such as a function under
+   *    a lock or a handler of `subscribe`, gets up to `shutdownMs` (an option of the config) to finish. Meanwhile the
+   *    store still accepts calls, but no new lock, schedule, election, subscription or mirror.
    * 2. If a plugin such as `autopilot` manages the cluster's members, the node hands its role as a voter over to
    *    another member. The plugin's option `leaveMs` limits how long this may take. If the handover fails, `db.closed`
    *    says why.

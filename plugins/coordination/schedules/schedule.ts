@@ -17,6 +17,7 @@ import { checkName, checkTtl } from '../input.ts'
 import { MAX_RETRY_DELAY_MS } from './attempts.ts'
 import type { Job } from './own-runs.ts'
 import { Runner } from './runner.ts'
+import { type OpenSchedule, openSchedulesOf } from './same-name.ts'
 import type { CloseScheduleOptions, Schedule, ScheduleOptions } from './types.ts'
 
 /**
@@ -40,6 +41,9 @@ const checkOptions = optionsCheck({
 const checkCloseOptions = optionsCheck({
   rules: { interrupt: 'boolean', timeoutMs: { minimum: 0, maximum: 86_400_000 } },
 })
+
+const REPLACED =
+  'a schedule of this name was open already, and the new job replaces its job. In production this is refused: give each job its own name, or close the earlier schedule first'
 
 const isPlain = (value: unknown): boolean =>
   typeof value === 'object' && value !== null && value.constructor?.name === 'Object'
@@ -74,8 +78,14 @@ export async function schedule(
   if (timetable.next(ctx.clock.wallMs()) === undefined)
     ctx.log.warn({ schedule: name, cron, timeZone }, 'all planned times of the schedule are in the past')
   const plan = { cron, timeZone, timetable, catchUp, backlog, retries, retryDelayMs }
+  // A schedule notices only at its next write that its guard has ended, as when an elected leader has lost its lock.
+  for (const earlier of openSchedulesOf(ctx, name)) await earlier.checkGuard()
+  const replaced = openSchedulesOf(ctx, name)
+  for (const earlier of replaced) checkReplacement(ctx, name, earlier, timetable)
   const runner = new Runner(ctx, { name, plan, job, ttl, options })
   await runner.started
+  for (const earlier of replaced) earlier.retire()
+  if (replaced.length > 0) ctx.log.warn({ schedule: name }, REPLACED)
   const close = async (given: CloseScheduleOptions = {}): Promise<void> => {
     // Ignore an argument that is not a plain object. If `close` is used as a listener, as in
     // `process.on('SIGTERM', schedule.close)`, it gets the name of a signal or an event instead of options.
@@ -91,4 +101,20 @@ export async function schedule(
     close,
     [Symbol.asyncDispose]: close,
   }
+}
+
+/**
+ * Throws unless a second schedule of one name on one `db` may come from a hot reload. Otherwise two different jobs have
+ * the name, and only one of them would ever run.
+ */
+function checkReplacement(
+  ctx: MethodContext,
+  name: string,
+  { plan }: OpenSchedule,
+  timetable: Timetable,
+): void {
+  if (!ctx.isProduction() && timetable.hasTimesOf(plan.timetable)) return
+  const times = `${JSON.stringify(plan.cron)} in ${plan.timeZone}`
+  const expected = `a name that no open schedule of this db has, but one has it for ${times}. Give each job its own name, or close that schedule first`
+  throw invalidArgument('name', name, expected, { prefix: 'schedule' })
 }

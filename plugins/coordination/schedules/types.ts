@@ -209,8 +209,9 @@ export interface ScheduleMethods {
    *   open it, Concord also logs a warning.
    * - If you open the schedule through `db.with({ signal, guard })`, it closes when that signal aborts or that guard no
    *   longer holds, for example because its lock was lost.
-   * - If one process opens the same name twice, as after a hot reload, Concord runs the `job` of the newest schedule
-   *   that is still open.
+   * - One `db` can have only one open schedule of each name. Outside production, a second call with the same times
+   *   replaces the earlier schedule and logs a warning, because a hot reload makes such a call. A running job may
+   *   finish. If the reload opens the store again, the process runs the newest schedule that is still open.
    * - A process claims each run in the store before it starts the job. If its connection breaks between these steps,
    *   the run counts as lost. When the process reconnects, it puts the run back in the queue, so the job runs late.
    *   But the schedule remembers only its eight latest lost runs, so an older run is not put back.
@@ -219,7 +220,8 @@ export interface ScheduleMethods {
    * @param cron a cron expression with five fields, such as `0 3 * * *`, or with six fields, of which the first is the
    *   seconds. You can also write `@hourly`, `@daily` and the like.
    * @throws `INVALID_ARGUMENT` - `name`, `cron` or `job` is invalid, or your application's data occupies one of the
-   *   schedule's keys under `schedules/NAME/`.
+   *   schedule's keys under `schedules/NAME/`. Also if this `db` has an open schedule of that name, and either the
+   *   times differ or the process runs in production. A schedule whose `close` has been called does not count.
    * @throws `INVALID_OPTION`, `INVALID_TTL` - an option is invalid, such as an unknown `timeZone`.
    *
    * @example

@@ -43,6 +43,7 @@ export async function subscribe(
   if (typeof handler !== 'function')
     throw invalidArgument('handler', handler, 'a function', { prefix: 'subscribe' })
   checkOptions(options, 'subscribe')
+  ctx.signal.throwIfAborted()
   const { after, onMissed, onError, ...call } = options
   // `call` has the options that any call takes: `timeoutMs`, `signal` and `token`.
   const store = ctx.store.with(call)
@@ -59,7 +60,7 @@ export async function subscribe(
   const subscriber = new Subscriber(
     pattern,
     after ?? newest,
-    { handler, onMissed, onError, log: ctx.log, clock: ctx.clock },
+    { handler, onMissed, onError, log: ctx.log, clock: ctx.clock, store: ctx },
     hub,
   )
   const close = (): void => subscriber.end()

@@ -21,6 +21,10 @@ function usualName(name: string): string {
 export const isProduction = (mode: string | undefined): boolean =>
   mode !== undefined && usualName(mode) === 'production'
 
+/** Whether this process runs in production, by the mode of its config if it has one, or by NODE_ENV. */
+export const runsInProduction = (mode?: string): boolean =>
+  isProduction(mode) || isProduction(process.env['NODE_ENV'])
+
 /**
  * The sections that were probably meant for `mode`. Beside its own section only other spellings count: `production-eu`
  * may well be a mode of its own.

@@ -20,6 +20,7 @@ import { restartingError, stoppedError } from '../../../engine/node/state-errors
 import { MethodRunner, methodsOfPlugins } from '../../../engine/plugin-host/client-methods.ts'
 import { WaitingCalls } from '../../waiting-calls/waiting-calls.ts'
 import { buffersOf } from '../memory-limits.ts'
+import { runsInProduction } from '../../config/validate/modes.ts'
 import type { Restarter } from './restarter.ts'
 
 const MAX_WAITING = 65_536
@@ -37,13 +38,14 @@ export class RestartingHandleState {
   #nodeStores = new WeakMap<object, Kv>()
 
   constructor(restarter: Restarter) {
-    const { definitions, shutdownMs } = restarter.config
+    const { definitions, shutdownMs, mode } = restarter.config
     const { clock, entropy } = restarter.system
     this.restarter = restarter
     this.methods = new MethodRunner(methodsOfPlugins(Object.values(definitions)), {
       clock,
       entropy,
       shutdownMs,
+      isProduction: () => runsInProduction(mode),
       logOf: (plugin) => restarter.log.child({ plugin }),
     })
     this.waiting = new WaitingCalls({

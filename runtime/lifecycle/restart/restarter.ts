@@ -153,14 +153,14 @@ export class Restarter {
    *   together with its own runner, while the node still takes calls.
    */
   async close(methods?: MethodRunner): Promise<void> {
-    if (!this.#closing.signal.aborted) {
-      this.#closing.abort()
-      if (this.#state.name === 'restarting') {
-        this.#policy.holdProcess()
-        this.#cleanup = methods?.close()
-        this.#enter({ name: 'ended', result: { reason: 'closed' } })
-      } else if (this.#state.name === 'running') void this.node[CONTROL].shutdown.close(methods)
-    }
+    const isFirstCall = !this.#closing.signal.aborted
+    this.#closing.abort()
+    if (this.#state.name === 'running') void this.node[CONTROL].shutdown.close(methods)
+    else if (this.#state.name === 'restarting' && isFirstCall) {
+      this.#policy.holdProcess()
+      this.#cleanup = methods?.close()
+      this.#enter({ name: 'ended', result: { reason: 'closed' } })
+    } else void methods?.close()
     await Promise.all([this.closed, this.#cleanup])
   }
 

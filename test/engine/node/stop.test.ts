@@ -68,7 +68,12 @@ async function nodeThat(close: NodeStorage['close']) {
     pluginOptions: new Map(),
   }
   const storage = { identity: { clusterId: 'c' }, log, close } as unknown as NodeStorage
-  const methods = new MethodRunner([], { ...systemPorts, shutdownMs: SHUTDOWN_MS, logOf: notUsed })
+  const methods = new MethodRunner([], {
+    ...systemPorts,
+    shutdownMs: SHUTDOWN_MS,
+    isProduction: notUsed,
+    logOf: notUsed,
+  })
   const reads = new ReadBudget(clock, () => Infinity)
   const parts = { config, clock, host, methods, rules, nodeLog, telemetry, peers: undefined, reads }
   const node = new OpenNode({

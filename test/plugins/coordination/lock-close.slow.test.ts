@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
-import { test } from 'node:test'
+import { test, type TestContext } from 'node:test'
 import { promisify } from 'node:util'
 import { type Config, connect, open, type Store } from '../../../runtime/index.ts'
 import { openParty } from '../../runtime/shared-node/parties.ts'
@@ -53,6 +53,84 @@ for (const [kind, openStore] of Object.entries(KINDS)) {
     await db.close()
     assert.deepEqual(await locksLeftIn(dir), [])
   })
+}
+
+const WITH_MESSAGES = { coordination: true, cache: true, 'event-stream': true } as const
+
+/** Opens a store of each kind with all plugins that have methods. */
+const STORES: Readonly<Record<string, (t: TestContext) => Promise<Closable>>> = {
+  ...Object.fromEntries(
+    Object.entries(KINDS).map(([kind, openStore]) => [
+      kind,
+      async (t: TestContext) =>
+        openStore({ ...configIn(await temporary(t), 600_000), plugins: WITH_MESSAGES }),
+    ]),
+  ),
+  async 'a client'(t) {
+    const dir = await temporary(t)
+    await fileNode(t, dir, { ...configIn(dir), plugins: WITH_MESSAGES })
+    return connect(dir, { shutdownMs: 600_000 })
+  },
+}
+
+for (const [kind, openStore] of Object.entries(STORES)) {
+  test(`${kind} waits for a handler, and meanwhile accepts the calls that end by themselves`, async (t) => {
+    const db = await openStore(t)
+    atEnd(t, () => db.close())
+    const [began, mayGoOn] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const job = async (): Promise<unknown[]> => {
+      await mayGoOn.promise
+      const cache = db.with({ timeoutMs: 20_000 }).cache('prices')
+      await cache.set('tea', 3)
+      await cache.delete('tea')
+      const price = await cache.getOrSet('tea', () => 4)
+      const { ok } = await db.limit('tea', { limit: 1, window: 60 })
+      const lasting = [
+        db.lock('other'),
+        db.elect('other'),
+        db.observeLeader('other'),
+        db.schedule('other', '@daily', () => {}),
+        db.subscribe('other', () => {}),
+        db.mirror({ prefix: 'other/' }),
+        db.register('other', { address: 'here' }),
+      ]
+      await Promise.all(lasting.map((opening) => assert.rejects(opening, { code: 'STOPPED' })))
+      return [price, ok]
+    }
+    let working: Promise<unknown[]> | undefined
+    let unawaited: Promise<unknown> | undefined
+    await db.subscribe('prices', async () => {
+      began.resolve()
+      await (working = job())
+      unawaited = db.cache('prices').getOrSet('coffee', () => db.publish('coffee', 5).then(() => 5))
+    })
+    await db.publish('prices', 'tea')
+    await began.promise
+    const closing = db.close()
+    await db.put('a', 1)
+    mayGoOn.resolve()
+    await closing
+    assert.deepEqual([await working, await unawaited], [[4, true], 5])
+    await assert.rejects(db.cache('prices').get('tea'), { code: 'STOPPED' })
+  })
+
+  for (const isFirst of [true, false]) {
+    test(`${kind} does not wait for a handler that calls close() ${isFirst ? 'first' : 'again'}`, async (t) => {
+      const db = await openStore(t)
+      atEnd(t, () => db.close())
+      const [began, ended] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+      await db.subscribe('stop', async () => {
+        began.resolve()
+        await db.put('a', 1)
+        ended.resolve(db.close())
+        await ended.promise
+      })
+      track(db.publish('stop', true))
+      await began.promise
+      if (!isFirst) void db.close()
+      await ended.promise
+    })
+  }
 }
 
 test('a client releases its locks after its own shutdownMs', async (t) => {

@@ -198,8 +198,9 @@ test('a clock that jumps ahead uses up one time, and the schedule goes on when i
 })
 
 test('releases that disagree on the expression run the times of both, each once', async (t) => {
-  const { cluster, leader, zeroMs, starts, note, info } = await fleet(t)
-  for (const cron of ['*/2 * * * * *', '*/5 * * * * *']) await leader.db.schedule('job', cron, note)
+  const { cluster, a, b, zeroMs, starts, note, info } = await fleet(t, 3)
+  await a.db.schedule('job', '*/2 * * * * *', note)
+  await b.db.schedule('job', '*/5 * * * * *', note)
   await cluster.advance(12_000)
   assert.deepEqual(starts, [2, 4, 5, 6, 8, 10, 12])
   const { cron, nextMs } = await info()
