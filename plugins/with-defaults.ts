@@ -10,3 +10,8 @@ export type WithDefaults<Options, WithoutDefault extends keyof Options = never> 
 > & {
   readonly [Name in Exclude<keyof Options, WithoutDefault>]: Exclude<Options[Name], undefined>
 }
+
+/** The options as `setup` gets them, after Concord has removed those of the optional `Sections` that are `false`. */
+export type WithoutFalse<Options, Sections extends keyof Options> = {
+  readonly [Name in keyof Options]: Name extends Sections ? Exclude<Options[Name], false> : Options[Name]
+}

@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import standalone from 'ajv/dist/standalone/index.js'
 import { DIALECT, FOR_PLUGINS, NO_OPTIONS, rulesOf } from '../runtime/config/validate/dialect.ts'
+import type { Schema } from '../runtime/config/options.ts'
 import { configSchema } from '../runtime/config/schema.ts'
 
 const AS_MODULE = { source: true, esm: true, lines: true }
@@ -37,7 +38,7 @@ export function compiledValidators(): string {
 /** The schemas come from config.schema.json, because the plugins themselves take a second to load from the sources. */
 export function compiledPluginValidators(): string {
   const file = new URL('../config.schema.json', import.meta.url)
-  const { $defs } = JSON.parse(readFileSync(file, 'utf8')) as { $defs: Record<string, object> }
+  const { $defs } = JSON.parse(readFileSync(file, 'utf8'), withoutFalse) as { $defs: Record<string, object> }
   const ofPlugins = Object.entries($defs).filter(([name]) => /^plugin\.[^.]+$/.test(name))
   const texts = [...new Set(ofPlugins.map(([, schema]) => rulesOf(schema)))]
   const names = texts.map((_, at) => `plugin${at}`)
@@ -46,6 +47,12 @@ export function compiledPluginValidators(): string {
   const code = standalone.default(ajv, Object.fromEntries(names.map((name) => [name, name])))
   const pairs = texts.map((text, at) => `[${JSON.stringify(text)}, ${names[at]}]`)
   return `${withoutAjv(code)}\nexport const compiledAhead = new Map([${pairs.join(',\n')}])\n`
+}
+
+/** Removes the alternative `false` that the schema for editors adds to each optional section. */
+function withoutFalse(_name: string, value: Schema | null): unknown {
+  const [section, off] = value?.anyOf ?? []
+  return off?.const === false ? section : value
 }
 
 function withoutAjv(output: string): string {

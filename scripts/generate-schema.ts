@@ -18,6 +18,7 @@ import {
   type Schema,
 } from '../runtime/config/options.ts'
 import { isStrict } from '../runtime/config/marks.ts'
+import { optionalSectionsOf } from '../runtime/config/optional-sections.ts'
 import { configSchema } from '../runtime/config/schema.ts'
 import type { AnyDefinition } from '../engine/plugin-host/definition.ts'
 import { builtins } from '../plugins/index.ts'
@@ -62,11 +63,34 @@ export async function builtinSchemas(): Promise<ReadonlyMap<string, Schema>> {
   return found
 }
 
+/**
+ * Lets each optional section be `false`. Concord removes that value before it validates, so its own schemas lack it.
+ * `prefix` is the place in the config that the schema describes.
+ */
+function withFalse(schema: Schema, prefix: readonly string[] = []): Schema {
+  const sections = new Set(optionalSectionsOf(schema, prefix).map((keys) => keys.join('.')))
+  const visit = (one: Schema, keys: readonly string[]): Schema => {
+    const properties = Object.entries(one.properties ?? {}).map(([name, property]): [string, Schema] => {
+      const place = [...keys, name]
+      const inner = visit(property, place)
+      if (!sections.has(place.join('.'))) return [name, inner]
+      const { description = '' } = inner
+      return [name, { description, 'x-strict': isStrict(inner), anyOf: [inner, { const: false }] }]
+    })
+    return {
+      ...one,
+      ...(one.properties && { properties: Object.fromEntries(properties) }),
+      ...(one.anyOf && { anyOf: one.anyOf.map((branch) => visit(branch, keys)) }),
+    }
+  }
+  return visit(schema, prefix)
+}
+
 // --------------------------------------------------------------------------------------------- the types
 
 /** Options as users write them, and the same with defaults filled in. */
 async function types(): Promise<string> {
-  const written = await interfaces(core, (title) => title)
+  const written = await interfaces(withFalse(core), (title) => title)
   const full = await interfaces(withDefaults(core), (title) => title.replace(/Options$/, 'Config'))
   const head = `/**
  * The TypeScript types of the config of Concord's core, which is everything but the plugins. \`npm run schema\` generates
@@ -184,7 +208,7 @@ function formatted(file: string, text: string): string {
 
 /** For editors: includes `use`, `plugins` and `env`, which Concord validates in code. */
 function editorSchema(plugins: ReadonlyMap<string, Schema>): Json {
-  const { $schema, title: _, ...base } = core
+  const { $schema, title: _, ...base } = withFalse(core)
   const pluginsProperty = (
     suffix: string,
     isReplaced = (name: string) => builtins[name]?.isReplaceable === true,
@@ -227,7 +251,7 @@ function editorSchema(plugins: ReadonlyMap<string, Schema>): Json {
         type: 'object',
         description:
           'Options for particular modes, such as production. The section that is named like the current mode (--env, or NODE_ENV) overrides the rest of the config.',
-        additionalProperties: { $ref: '#/$defs/section' },
+        additionalProperties: { anyOf: [{ $ref: '#/$defs/section' }, { const: false }] },
       },
     },
     // Without `use`, no plugin of the application can have the name of a built-in one.
@@ -239,8 +263,8 @@ function editorSchema(plugins: ReadonlyMap<string, Schema>): Json {
       section: { type: 'object', additionalProperties: false, properties: section },
       ...Object.fromEntries(
         [...plugins].flatMap(([name, schema]) => [
-          [`plugin.${name}`, schema],
-          [`plugin.${name}.part`, part(schema)],
+          [`plugin.${name}`, withFalse(schema, ['plugins', name])],
+          [`plugin.${name}.part`, part(withFalse(schema, ['plugins', name]))],
         ]),
       ),
     },

@@ -6,8 +6,37 @@
  * value that has none of the first five is `unknown`. `object` if the schema is not a literal.
  */
 export type OptionsOfSchema<Schema, IsFull extends boolean> = Schema extends { readonly type: 'object' }
-  ? ObjectOf<Schema, IsFull>
+  ? IsFull extends true
+    ? ObjectOf<Schema, true>
+    : WithFalse<ObjectOf<Schema, false>, Schema>
   : object
+
+/** Adds `false` to the optional sections in `Options`, by the rule of runtime/config/optional-sections.ts. */
+type WithFalse<Options, Schema> = Schema extends { readonly properties: infer Properties }
+  ? {
+      readonly [Name in keyof Options]: Name extends keyof Properties
+        ? | WithFalse<Options[Name], Properties[Name]>
+          | (undefined extends Options[Name] ? Off<Properties[Name]> : never)
+        : never
+    }
+  : Options
+
+/** `false` if the schema describes a section that is off while it is absent, and otherwise `never`. */
+type Off<Schema> = Schema extends { readonly default: unknown }
+  ? never
+  : Schema extends { readonly type: 'object' }
+    ? Schema extends { readonly required: readonly [string, ...string[]] }
+      ? false
+      : DefaultsIn<Schema> extends false | 0 | '' | null
+        ? false
+        : never
+    : never
+
+type DefaultsIn<Schema> = Schema extends { readonly properties: infer Properties }
+  ? {
+      [Name in keyof Properties]: Properties[Name] extends { readonly default: infer Value } ? Value : never
+    }[keyof Properties]
+  : never
 
 type ValueOf<Schema, IsFull> = Schema extends { readonly const: infer Value }
   ? Value

@@ -1,5 +1,6 @@
 /** Options in the config under `plugins.otel`. */
 import { optionsSchema } from '../../engine/plugin.ts'
+import type { WithoutFalse } from '../with-defaults.ts'
 
 /** How spans are exported; `none`: through the tracer provider of the application. */
 export type Exporter = 'none' | 'stdout' | 'otlp' | 'otlp-grpc' | 'zipkin'
@@ -18,7 +19,7 @@ export interface OtelOptions {
    */
   readonly endpoint?: string | undefined
   /** Headers sent with each export, such as the API key of a vendor. */
-  readonly headers?: { readonly [name: string]: string }
+  readonly headers?: { readonly [name: string]: string } | false
   /**
    * The fraction of traces to record, such as 0.01 for one in a hundred. It applies only to traces that begin on this
    * node. A trace that a caller began is recorded if the caller records it. If your application has its own tracer
@@ -48,7 +49,7 @@ export interface OtelOptions {
   readonly keys?: 'none' | 'hash' | 'plain' | undefined
 }
 
-export interface OtelConfig extends OtelOptions {
+export interface OtelConfig extends WithoutFalse<OtelOptions, 'headers'> {
   readonly tracesPerSecond: number
   readonly keys: 'none' | 'hash' | 'plain'
 }

@@ -22,7 +22,10 @@ export interface CoreOptions {
    * Makes `open()` run the node on a worker thread, so that a busy event loop in your application does not delay the node. `concord start` ignores this option. (default false)
    */
   readonly thread?: boolean | undefined
-  readonly cluster?: ClusterOptions
+  /**
+   * Makes this node part of a cluster. Without this section, the node runs alone and opens no port for other nodes. There are two ways to create a new cluster: list its first nodes in `members`, or set `expect` to their number and let them find each other through `discovery`. Once the cluster exists, these options are only hints for finding the other members. (not undefined or empty)
+   */
+  readonly cluster?: ClusterOptions | false
   readonly reads?: ReadsOptions | undefined
   /**
    * How long a call may take if it does not pass its own `timeoutMs`. After this time the call rejects, so it never hangs. (default 5000; 1 to 2 147 483 647; milliseconds)
@@ -72,7 +75,10 @@ export interface StorageOptions {
    * The size of each file of the log in which the node records writes. The node creates the next file in advance, so that the disk space is allocated before it is needed. (default 67108864; 1 048 576 to 1 073 741 824; bytes)
    */
   readonly segmentBytes?: number | undefined
-  readonly postgres?: PostgresOptions
+  /**
+   * Keeps the data (the log of writes and the snapshots) in PostgreSQL instead of a directory. This needs the package `pg`, and cannot be combined with `storage.dir`, `cluster` or `shared`. See docs/postgres.md. (not undefined or empty)
+   */
+  readonly postgres?: PostgresOptions | false
 }
 /**
  * Keeps the data (the log of writes and the snapshots) in PostgreSQL instead of a directory. This needs the package `pg`, and cannot be combined with `storage.dir`, `cluster` or `shared`. See docs/postgres.md. (not undefined or empty)
@@ -145,12 +151,18 @@ export interface ClusterOptions {
    * The name of the cluster. It must be the same on all members. (a letter or digit, then up to 62 letters, digits, dots, dashes and underscores)
    */
   readonly name: string
-  readonly members?: FoundersOptions
+  /**
+   * Lists all the nodes that create the cluster together. The object maps the `node.id` of each node to the address at which the other members reach that node. As an environment variable, it looks like this: `CONCORD_CLUSTER_MEMBERS=n1=10.0.0.1:4100,n2=10.0.0.2:4100`. (not undefined or empty)
+   */
+  readonly members?: FoundersOptions | false
   /**
    * The number of nodes that create a new cluster together. Use it instead of `members` if the nodes find each other by DNS or multicast (`discovery`). With `expect: 3`, the cluster is created when three new nodes have found each other. With the plugin `autopilot`, the default is 3. At first, start fewer than twice this number of nodes. Six new nodes with `expect: 3` could form two separate clusters, so they refuse to create any. If you use `autopilot` with `discovery.dns`, you can start more nodes at once. (1 to 15)
    */
   readonly expect?: number | undefined
-  readonly discovery?: DiscoveryOptions | undefined
+  /**
+   * How nodes find each other.
+   */
+  readonly discovery?: DiscoveryOptions | false | undefined
   /**
    * How many members of the cluster should have a vote. While there are fewer voters, the leader gives a vote to nodes that join. Any further nodes remain learners, which have a copy of the data but do not vote. The default is the number of nodes in `members`, or the value of `expect`. (1 to 15)
    */
@@ -166,7 +178,10 @@ export interface ClusterOptions {
    * @maxItems 4
    */
   readonly secret?: string | string[]
-  readonly tls?: PeerTlsOptions
+  /**
+   * Protects the connections between the members with mutual TLS, as an alternative to `cluster.secret`. All three options name PEM files, which the node reads again when they change. (not undefined or empty)
+   */
+  readonly tls?: PeerTlsOptions | false
   /**
    * The address on which this node listens for the other members. The default follows the address of this node in `cluster.advertise` or `cluster.members`. If that address is remote and you set `cluster.secret` or `cluster.tls`, the node listens at its port on all interfaces. If `cluster.members` has a loopback address, such as `127.0.0.1:4102`, the node listens there. With `autopilot` and a secret or TLS, it listens on all interfaces, at port 4100 or the port in `cluster.discovery.dns`. (default "127.0.0.1:4100"; host:port, an IPv6 host in brackets)
    */

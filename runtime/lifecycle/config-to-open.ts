@@ -11,6 +11,7 @@ import {
 import { unreadVariables } from '../config/load/vital-variables.ts'
 import { unnamedDirectory } from '../config/validate/checks.ts'
 import type { Refusal } from '../config/validate/findings.ts'
+import { isProduction } from '../config/validate/modes.ts'
 import { systemPorts } from '../system/system-ports.ts'
 import { checkTimers } from './fake-timers.ts'
 
@@ -37,9 +38,12 @@ export async function configToOpen(
 function refusalsOfObject(config: ResolvedConfig): Refusal[] {
   const advice = (path: string): string =>
     `is set, but open({ … }) reads no variables. Set ${path} in that object, or unset the variable`
+  // An object is resolved without a mode, so the rules for production have not been applied to it.
+  const mode = process.env['NODE_ENV']
+  const idleSections = isProduction(mode) ? [] : config.idleSections
   return [
-    ...unreadVariables(process.env, config, advice),
-    ...unnamedDirectory(config, config.sources, process.env['NODE_ENV']),
+    ...unreadVariables(process.env, { ...config, idleSections }, advice),
+    ...unnamedDirectory(config, config.sources, mode),
   ]
 }
 

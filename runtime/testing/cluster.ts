@@ -14,6 +14,7 @@
  */
 import type { StartAct } from '../lifecycle/accept-loss.ts'
 import { type Config, type ResolvedConfig, resolveConfig } from '../config/index.ts'
+import { AUDIT_LOG_DIR } from '../config/validate/backup-checks.ts'
 import { loadCronParser } from '../../engine/helpers/timetable.ts'
 import { ConcordError } from '../../core/errors.ts'
 import { invalidArgument } from '../../core/base/arguments.ts'
@@ -556,7 +557,9 @@ export class TestCluster implements AsyncDisposable {
         insecure: true,
       },
     }
-    return resolveConfig(config, { builtins: this.#builtins })
+    const resolved = await resolveConfig(config, { builtins: this.#builtins })
+    // All nodes have the same config, so they cannot name their own audit logs. Each gets a temporary one.
+    return { ...resolved, refusals: resolved.refusals.filter(({ path }) => path !== AUDIT_LOG_DIR) }
   }
 
   #runningAt(name: string): Running {

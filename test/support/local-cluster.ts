@@ -11,10 +11,14 @@ import { TIMEOUT_BY_CLOCK } from './deadlines.ts'
 
 export const SECRET = 'a secret of some length'
 
-type Cluster = NonNullable<Config['cluster']>
+type Cluster = Exclude<Config['cluster'], false | undefined>
 /** The config of one node, merged over that of all nodes; `cluster: null` means no cluster. */
 export type NodeConfig = Omit<Config, 'cluster'> & {
-  readonly cluster?: { readonly [Name in keyof Cluster]?: Cluster[Name] | undefined } | null | undefined
+  readonly cluster?:
+    | { readonly [Name in keyof Cluster]?: Cluster[Name] | undefined }
+    | false
+    | null
+    | undefined
   /** For this start: see `open`. */
   readonly acceptLoss?: boolean
 }

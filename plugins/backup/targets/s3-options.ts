@@ -1,5 +1,5 @@
 /** Checks `s3.client` and `s3.upload`, which are passed to the AWS SDK. No message has their values, which may be secret. */
-import { invalidOption, type S3Options } from '../options.ts'
+import { invalidOption, type S3Config } from '../options.ts'
 
 export type Fields = Readonly<Record<string, unknown>>
 
@@ -10,12 +10,12 @@ const OWN_UPLOAD_FIELD =
   /^(?:Bucket|Key|Body|Content(?:Length|MD5)|Checksum(?!Algorithm$|Type$).+|UploadId|PartNumber|MultipartUpload|MpuObjectSize)$/
 
 /** @throws `CONFIG_INVALID` - `client` is an instance, or has a field that is an option of `s3`. */
-export function clientFields({ client }: S3Options): Fields {
+export function clientFields({ client }: S3Config): Fields {
   return checked('client', client, OWN_CLIENT_FIELD, (field) => `set plugins.backup.s3.${field} instead`)
 }
 
 /** @throws `CONFIG_INVALID` - `upload` is an instance, or has a field that Concord sets. */
-export function uploadFields({ upload }: S3Options): Fields {
+export function uploadFields({ upload }: S3Config): Fields {
   return checked(
     'upload',
     upload,

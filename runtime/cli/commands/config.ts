@@ -13,6 +13,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type ResolvedConfig, checkMayStart, explain, optionPaths, printable } from '../../config/index.ts'
+import { withoutAdviceToDrop } from '../../config/validate/missing-values.ts'
 import { warningsOfUsualModes } from '../../config/validate/modes.ts'
 import { lacksOnlyVariables } from '../../config/validate/problems.ts'
 import { inShell } from '../../../core/base/hints.ts'
@@ -47,12 +48,18 @@ export async function validate(cli: Cli): Promise<void> {
       return await checkFiles(loaded)
     } catch (error) {
       if (!ConcordError.is(error)) throw error
-      const isOther = mode !== undefined && cli.mode !== undefined && mode !== cli.mode
+      const isOther = mode !== undefined && mode !== cli.mode
       // If `loaded` is set, the config itself was valid, and the error is about its TLS files.
-      if (isOther && (loaded !== undefined || lacksOnlyVariables(error)))
-        unchecked.set(mode, `mode ${mode} cannot be checked completely here: ${error.message}`)
+      const isOfOtherMachine = isOther && (loaded !== undefined || lacksOnlyVariables(error))
+      const message = isOther ? withoutAdviceToDrop(error.message) : error.message
+      if (isOfOtherMachine && cli.mode !== undefined)
+        unchecked.set(mode, `mode ${mode} cannot be checked completely here: ${message}`)
       else
-        problems.push({ error, text: mode === undefined ? error.message : `mode ${mode}: ${error.message}` })
+        problems.push({
+          error,
+          text: mode === undefined ? message : `mode ${mode}: ${message}`,
+          isOfOtherMachine,
+        })
       return undefined
     }
   }
@@ -92,11 +99,14 @@ async function checkFiles(config: ResolvedConfig): Promise<ResolvedConfig> {
 interface Problem {
   readonly error: ConcordError
   readonly text: string
+  /** True if another mode lacks only variables or files, which the machines that run in that mode may have. */
+  readonly isOfOtherMachine: boolean
 }
 
 /**
  * Builds one error that lists all problems. Its code is the code that all problems share, or else `CHECK_FAILED`. It
- * suggests running `config explain` for the first known option that a problem names.
+ * suggests `--env` if that would turn a problem into a warning. Otherwise it suggests running `config explain` for the
+ * first known option that a problem names.
  *
  * @param config undefined if the active mode has failed. Nothing is suggested then, because `explain` needs a config
  *   that loads.
@@ -105,10 +115,16 @@ function failed(cli: Cli, problems: readonly Problem[], config: ResolvedConfig |
   const [{ error: first }] = problems as [Problem]
   const knownPaths = config === undefined ? [] : optionPaths(config)
   const key = problems.flatMap(({ error }) => pathsOf(error)).find((path) => knownPaths.includes(path))
+  const withEnv =
+    config !== undefined && problems.some(({ isOfOtherMachine }) => isOfOtherMachine)
+      ? `${COMMAND} config validate --env ${inShell(config.mode!)}${cli.targetFlags}, which does not require the variables and files of other modes`
+      : undefined
+  const explainKey =
+    key === undefined ? undefined : `${COMMAND} config explain ${inShell(key)}${cli.targetFlags}`
   return new CliError(
     problems.every(({ error }) => error.code === first.code) ? first.code : 'CHECK_FAILED',
     problems.map(({ text }) => text).join('\n'),
-    key === undefined ? undefined : `${COMMAND} config explain ${inShell(key)}${cli.targetFlags}`,
+    withEnv ?? explainKey,
     EXIT.checkFailed,
   )
 }

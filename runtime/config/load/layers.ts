@@ -95,7 +95,10 @@ const isPluginSwitch = (path: readonly string[]) => path.length === 2 && path[0]
 
 /** Whether `value` is a `storage` that switches from a directory to PostgreSQL, or back. */
 const isOtherStorage = (path: readonly string[], before: Tree, value: Tree): boolean =>
-  path.join('.') === 'storage' && value[before['postgres'] === undefined ? 'postgres' : 'dir'] !== undefined
+  path.join('.') === 'storage' && isOn(value[isOn(before['postgres']) ? 'dir' : 'postgres'])
+
+/** Whether an option or a section has a value, and is not turned off with `false`. */
+export const isOn = (value: unknown): boolean => value !== undefined && value !== false
 
 /** Removes the recorded sources of a path and of everything below it. */
 function forget(sources: Map<string, Layer>, path: string): void {

@@ -23,7 +23,7 @@ import {
 } from '../../../engine/plugin-host/operations/operation-definition.ts'
 import type { BuiltinPlugin, OperationNames } from '../../../engine/plugin.ts'
 import { addCommand, packageManagerOf } from '../packages/package-manager.ts'
-import { importByUrl } from './import-by-url.ts'
+import { importConfigCode } from './import-config-code.ts'
 import { isPlainObject } from './layers.ts'
 import { realFileAdvice } from './real-file.ts'
 
@@ -80,7 +80,7 @@ export async function usedPlugin(item: unknown, place: string, from: string): Pr
   const { name, callOptions, operations } = declaredByPackage(item, from)
   const load = async () => {
     const url = locate(item, place, from)
-    return withOwnCommandNames(await importing(name ?? item, source, () => importByUrl(url)))
+    return withOwnCommandNames(await importing(name ?? item, source, () => importConfigCode(url)))
   }
   if (name === undefined) return loaded(await load(), source)
   return { name, callOptions, operations, source, load: async () => named(name, source, await load()) }

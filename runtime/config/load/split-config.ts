@@ -33,7 +33,7 @@ export function split(values: Tree): Parts {
     problems.push({ path: 'env', message: `expected an object of modes, found ${describeSection(env)}` })
   }
   for (const [mode, section] of Object.entries(isPlainObject(env) ? env : {})) {
-    if (section === undefined) continue
+    if (section === undefined || section === false) continue
     if (!isPlainObject(section)) {
       problems.push({
         path: `env.${mode}`,

@@ -7,7 +7,7 @@ import { typingErrors } from '../../../core/base/hints.ts'
 import { optionsOf } from '../options.ts'
 import type { ResolvedConfig } from '../resolve.ts'
 import { configSchema } from '../schema.ts'
-import { type Refusal, refuseVariable } from '../validate/findings.ts'
+import { isInside, type Refusal, refuseVariable } from '../validate/findings.ts'
 import type { Environment } from './environment.ts'
 import { sourceOf, type Tree, valueAt } from './layers.ts'
 import { ORIGINAL_NAMES } from './original-variables.ts'
@@ -39,6 +39,9 @@ const VITAL: ReadonlyMap<string, string> = new Map([
 
 export const isVital = (variable: string): boolean => VITAL.has(variable)
 
+/** The path of the option that a vital variable sets. */
+export const vitalPathOf = (variable: string): string => VITAL.get(variable)!
+
 /** Whether a variable's value asks for nothing. An empty variable counts as unset. */
 export const isOffOrUnset = (value: string | undefined): boolean => /^\s*(?:false|0|)\s*$/i.test(value ?? '')
 
@@ -55,8 +58,8 @@ const ALTERNATIVES: readonly (readonly string[])[] = [
 
 /** Returns the options that can be used instead of the one at `path`, or instead of a section around it. */
 export function alternativesTo(path: string): string[] {
-  const isInside = (option: string): boolean => `${path}.`.startsWith(`${option}.`)
-  return ALTERNATIVES.find((group) => group.some(isInside))?.filter((option) => !isInside(option)) ?? []
+  const covers = (option: string): boolean => option === path || isInside(option, path)
+  return ALTERNATIVES.find((group) => group.some(covers))?.filter((option) => !covers(option)) ?? []
 }
 
 /**
@@ -91,7 +94,8 @@ function decides(config: ResolvedConfig, path: string): boolean {
   // Processes on PostgreSQL share their store without a cluster.
   if (section === 'cluster' && isSet('storage.postgres')) return true
   const isTurnedOff = keys.some((_, at) => valueAt(config, keys.slice(0, at)) === false)
-  return isTurnedOff || [path, ...alternativesTo(path)].some(isSet)
+  const isIdle = config.idleSections.some((idleSection) => isInside(idleSection, path))
+  return isTurnedOff || isIdle || [path, ...alternativesTo(path)].some(isSet)
 }
 
 // ------------------------------------------------------------------------------------ variables that nobody knows

@@ -5,6 +5,8 @@ import type { Refusal } from './findings.ts'
 
 type Plugins = Readonly<Record<string, Tree | false>>
 
+export const AUDIT_LOG_DIR = 'plugins.audit-log.dir'
+
 export const NO_LASTING_DESTINATION: Refusal = {
   path: 'plugins.autopilot',
   message:
@@ -41,11 +43,24 @@ function hasDestination({ backup }: Plugins): boolean {
   return (backup['dir'] ?? backup['s3'] ?? backup['place']) !== undefined
 }
 
-/** Without a data directory, the audit log is temporary. That suits a store in memory, but one on PostgreSQL outlives it. */
-export function unnamedAuditLog({ storage }: CoreConfig, { 'audit-log': auditLog }: Plugins): Refusal[] {
-  if (storage === 'memory' || storage.postgres === undefined) return []
+/**
+ * Refuses an audit log without a directory if the store outlives the log's default place. That place is in the data
+ * directory, or else temporary.
+ *
+ * @param hasAutopilot whether a plugin, such as `autopilot`, adds and removes the members of the cluster.
+ */
+export function unnamedAuditLog({ storage }: CoreConfig, plugins: Plugins, hasAutopilot: boolean): Refusal[] {
+  const { 'audit-log': auditLog } = plugins
   if (!auditLog || auditLog['dir'] !== undefined) return []
-  const message =
-    'found none, expected a directory, because a node on PostgreSQL has no data directory for the audit log. Set it to a directory that outlives this process, and that no other process uses'
-  return [{ path: 'plugins.audit-log.dir', message }]
+  const refuse = (reason: string): Refusal[] => [
+    {
+      path: AUDIT_LOG_DIR,
+      message: `found none, expected a directory, because ${reason}. Set it to a directory that outlives this process, and that no other process uses`,
+    },
+  ]
+  if (storage !== 'memory' && storage.postgres !== undefined)
+    return refuse('a node on PostgreSQL has no data directory for the audit log')
+  // A store in memory that has no backups is meant to be lost.
+  const isLasting = storage !== 'memory' || hasDestination(plugins)
+  return hasAutopilot && isLasting ? refuse('with autopilot each deploy would erase the audit log') : []
 }

@@ -10,6 +10,8 @@ import { invalid, type Problem } from './problems.ts'
 export interface Refusal extends Problem {
   /** True if the cause is a variable of this process, which a node in another mode need not have. */
   readonly isOfVariable?: boolean
+  /** Set if the variable is refused for having no effect: the path of the option that it is meant for. */
+  readonly unusedOption?: string
 }
 
 /** A string is a warning. */
@@ -20,6 +22,14 @@ export const refuseVariable = (variable: string, message: string): Refusal => ({
   message,
   isOfVariable: true,
 })
+
+export const refuseUnused = (variable: string, unusedOption: string, message: string): Refusal => ({
+  ...refuseVariable(variable, message),
+  unusedOption,
+})
+
+/** Whether the option at `path` lies inside a section, as `cluster.tls.ca` does in `cluster`. */
+export const isInside = (section: string, path: string): boolean => path.startsWith(`${section}.`)
 
 export const textOfRefusal = ({ path, message }: Refusal): string => `${path}: ${message}`
 

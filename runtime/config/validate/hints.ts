@@ -86,7 +86,7 @@ export function inObject(data: unknown, schema: Schema): string {
   const options = Object.entries(object.properties ?? {})
   if (data === false) {
     const [name] = options.find(([, option]) => option.enum?.includes('silent') === true) ?? []
-    return name === undefined ? '' : ` Write { ${name}: 'silent' }.`
+    return name === undefined ? ' It cannot be turned off.' : ` Write { ${name}: 'silent' }.`
   }
   // A connection string may contain a password, so these hints do not repeat it.
   if (typeof data === 'string' && isConnectionString(data)) {

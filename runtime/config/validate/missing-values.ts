@@ -6,7 +6,7 @@
  * Such options are "strict". A schema declares them with `x-strict`, `x-secret` or `x-path`: see marks.ts.
  */
 import { CHOOSE_THE_STORE, type Environment } from '../load/environment.ts'
-import { type ConfigLayer, mergeLayers, sourceOf, type Tree, treeOf, valueAt } from '../load/layers.ts'
+import { type ConfigLayer, isOn, mergeLayers, sourceOf, type Tree, treeOf, valueAt } from '../load/layers.ts'
 import { ORIGINAL_NAMES } from '../load/original-variables.ts'
 import { alternativesTo } from '../load/vital-variables.ts'
 import { isWithin, type Place } from '../marks.ts'
@@ -17,17 +17,27 @@ import { asUnset, placeOf } from './problems.ts'
 /** A name such as `x-api-key` or `k1`, which is too short or too plain for a generated secret. */
 const PLAIN_NAME = /^(?:[\w.-]{1,8}|[A-Z]?[a-z]+(?:[-_][A-Z]?[a-z]+)*)$/
 
+const LEAVE_OUT = ' To go without this option, leave it out'
+const WRITE_FALSE = ' To turn it off, write false'
+
+/** Removes the advice to go without an option from a message, for a machine that is not meant to have the variables. */
+export const withoutAdviceToDrop = (message: string): string =>
+  message.replaceAll(LEAVE_OUT, '').replaceAll(WRITE_FALSE, '')
+
 /** Returns the strict places in a config or in one of its layers, including those that are undefined. */
 type StrictPlaces = (values: Tree) => Place[]
 
 /**
  * Refuses each strict option that is undefined or empty, unless a later layer supplies it. An earlier layer does not
  * count: `env.production` must not fall back on the key that is meant for development.
+ *
+ * @param switches the plugins and sections that `false` turns off.
  */
 export function missingValues(
   layers: readonly ConfigLayer[],
   strictIn: StrictPlaces,
   secrets: readonly Place[],
+  switches: readonly Place[],
 ): Refusal[] {
   const refusals = new Map<string, Refusal>()
   for (const [at, { values }] of layers.entries()) {
@@ -45,7 +55,8 @@ export function missingValues(
       const isNameShown = secretMap === undefined || PLAIN_NAME.test(place.slice(secretMap.length).join('.'))
       const shown = isNameShown ? option : `${secretMap.join('.')}.[secret]`
       const path = placeOf(shown, sourceOf(merged.sources, option) ?? layers[at]!.layer)
-      const message = `expected a value, found ${value === '' ? 'an empty text' : 'undefined'}. Is a variable unset? To go without this option, leave it out`
+      const advice = switches.some((keys) => keys.join('.') === option) ? WRITE_FALSE : LEAVE_OUT
+      const message = `expected a value, found ${value === '' ? 'an empty text' : 'undefined'}. Is a variable unset?${advice}`
       refusals.set(option, asUnset({ path, message }))
     }
   }
@@ -67,8 +78,7 @@ export function emptyVariables(
     const empty =
       variable && [variable, ORIGINAL_NAMES.get(variable)].find((name) => name && env[name] === '')
     if (!empty || !strictIn(treeOf(keys, undefined)).some((place) => place.length === keys.length)) return []
-    const value = valueAt(values, keys)
-    const isSettled = (value !== undefined && value !== false) || hasValue(env, variable)
+    const isSettled = isOn(valueAt(values, keys)) || hasValue(env, variable)
     if (isSettled || isInUnusedSection(values, keys) || hasAlternative(values, keys)) return []
     return [
       refuseVariable(empty, `is empty, expected a value for ${path}. To go without it, unset the variable`),
@@ -92,7 +102,7 @@ function hasAlternative(values: Tree, place: Place): boolean {
   const otherStorage = { 'storage.dir': 'storage.postgres', 'storage.postgres': 'storage.dir' }[path] ?? []
   return alternativesTo(path)
     .concat(otherStorage)
-    .some((option) => valueAt(values, option.split('.')) !== undefined)
+    .some((option) => isOn(valueAt(values, option.split('.'))))
 }
 
 /** Whether a section around the option is off, and a variable could not turn it on. */

@@ -1,4 +1,4 @@
-/** Finds sections of `env` that were probably meant for a mode in which they do not apply. */
+/** Finds a mode that lacks a section of `env`, and sections that were probably meant for a mode in which they do not apply. */
 import { closestTo } from '../../../core/base/hints.ts'
 import type { Finding } from './findings.ts'
 
@@ -49,10 +49,23 @@ export function findingsOfMode(mode: string | undefined, sections: readonly stri
   if (mode === undefined || sections.length === 0) return []
   const near = nearMisses(mode, sections)
   const hasOwn = sections.includes(mode)
-  if (near.length === 0) return hasOwn || USUAL.includes(mode) ? [] : [`mode "${mode}" has no section in env`]
+  if (near.length === 0) return hasOwn || USUAL.includes(mode) ? [] : [withoutSection(mode, sections)]
   if (hasOwn && !isProduction(mode))
     return near.map((section) => `env.${section} ${ignoredIn(mode, section)}`)
   return near.map((section) => ({ path: `env.${section}`, message: ignoredIn(mode, section) }))
+}
+
+/**
+ * Reports a mode such as `staging` that has no section. If production has one, the rest of the config is usually meant
+ * for development. A server would then run without production's storage and `auth`, so that is refused.
+ */
+function withoutSection(mode: string, sections: readonly string[]): Finding {
+  const production = sections.find(isProduction)
+  if (production === undefined) return `mode "${mode}" has no section in env`
+  return {
+    path: `env.${mode}`,
+    message: `found no section for mode "${mode}", so the node would run without the options in env.${production}. Add this section, which may be empty, or set NODE_ENV=${production}`,
+  }
 }
 
 /** For `config validate`, which seldom runs in production: warns about the near misses of the other usual modes. */

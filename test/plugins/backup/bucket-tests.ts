@@ -6,7 +6,7 @@ import { extname, join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 
-import type { S3Options } from '../../../plugins/backup/options.ts'
+import type { S3Config } from '../../../plugins/backup/options.ts'
 import type { BackupPlace } from '../../../plugins/backup/targets/place.ts'
 import { s3Place } from '../../../plugins/backup/targets/s3-place.ts'
 import type { Concord } from '../../../runtime/index.ts'
@@ -51,7 +51,7 @@ export async function fill(db: Concord): Promise<void> {
   for (let at = 0; at < 12; at++) await db.put(`large/${at}`, randomBytes(MIB / 2))
 }
 
-async function placeIn(t: TestContext, s3: S3Options): Promise<BackupPlace> {
+async function placeIn(t: TestContext, s3: S3Config): Promise<BackupPlace> {
   const end = new AbortController()
   atEnd(t, async () => end.abort())
   return s3Place(s3, { clock: systemPorts.clock, signal: end.signal })
@@ -63,10 +63,10 @@ async function placeIn(t: TestContext, s3: S3Options): Promise<BackupPlace> {
  */
 export async function successorOf(
   t: TestContext,
-  s3: S3Options,
-): Promise<(changes?: Partial<S3Options>) => Promise<Concord>> {
+  s3: S3Config,
+): Promise<(changes?: Partial<S3Config>) => Promise<Concord>> {
   const cluster = await localCluster(t, ['a'], { ...LONG_TIMEOUT, pluginTimeoutMs: LONG_TIMEOUT.timeoutMs })
-  const start = (changes?: Partial<S3Options>): Promise<Concord> => {
+  const start = (changes?: Partial<S3Config>): Promise<Concord> => {
     cluster.wipe('a')
     return cluster.start('a', { plugins: { autopilot: true, backup: { s3: { ...s3, ...changes } } } })
   }
@@ -87,8 +87,8 @@ export async function untilWaitsFor(db: Concord, reason: RegExp): Promise<void> 
 }
 
 /** @param emptyFolder returns the options for a place without objects, on a service that accepts `keys`. */
-export function bucketTests(emptyFolder: (t: TestContext) => Promise<S3Options>, keys = KEYS): void {
-  const prepared = (t: TestContext): Promise<S3Options> => {
+export function bucketTests(emptyFolder: (t: TestContext) => Promise<S3Config>, keys = KEYS): void {
+  const prepared = (t: TestContext): Promise<S3Config> => {
     withAws(t, keys)
     return emptyFolder(t)
   }

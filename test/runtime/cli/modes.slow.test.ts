@@ -76,3 +76,13 @@ test('config validate --env fails for the mistakes of other modes, but not for t
     assert.equal((await run(validate)).code, 9)
   }
 })
+
+test('config validate names --env if another mode lacks a secret, and does not advise to drop it', async (t) => {
+  const cwd = await temporary(t)
+  const config = `export default { storage: { dir: 'data' }, env: { production: { plugins: { backup: { key: undefined } } } } }`
+  await writeFile(join(cwd, 'concord.config.mjs'), config)
+  const { code, stderr } = await commands(t, cwd)(['config', 'validate'])
+  assert.equal(code, 9)
+  assert.match(stderr, /backup\.key: .*config validate --env development/s)
+  assert.doesNotMatch(stderr, /leave it out/)
+})

@@ -110,6 +110,8 @@ test('the schema for editors and Concord accept and refuse the same configs', as
     { $schema: './node_modules/concord-kv/config.schema.json' },
     { storage: 'memory', env: { test: { storage: { fsync: 'never' } } }, use: [] },
     { cluster: { name: 'a', members: { n1: 'h:1' } }, env: { production: { cluster: { insecure: true } } } },
+    { cluster: false, storage: { postgres: false }, env: { test: { cluster: false }, qa: false } },
+    { cluster: { name: 'a', members: { n1: 'h:1' }, tls: false, discovery: false } },
   ]
   for (const config of right) {
     assert.ok(validate(config), JSON.stringify(validate.errors))
@@ -124,8 +126,12 @@ test('the schema for editors and Concord accept and refuse the same configs', as
     { cluster: { members: { n1: 'h:1' } } },
     { plugins: { http: 5 } },
     { use: 'x' },
+    { cluster: true },
+    { limits: false },
     { plugins: { cache: { colour: 'red' } } },
   ]
+  const plugins = { http: { tls: false }, backup: { s3: false }, 'event-stream': { keep: false } }
+  assert.ok(validate({ plugins, env: { test: { plugins } } }))
   assert.ok(validate({ use: ['./cache.js'], plugins: { cache: { colour: 'red' } } }))
   for (const config of wrong) {
     assert.ok(!validate(config), JSON.stringify(config))

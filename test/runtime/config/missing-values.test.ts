@@ -238,3 +238,17 @@ test('no kind of node starts with a missing secret, but a client still finds its
   })
   await node.close()
 })
+
+test('with autopilot, the audit log of a store that outlives its instances needs a directory', async () => {
+  const plugins = { autopilot: true, backup: { dir: 'backups' }, 'audit-log': true }
+  const config = { cluster: VALID['cluster'], plugins }
+  const ephemeral = { autopilot: { ephemeral: true }, 'audit-log': true }
+  for (const changes of [{}, { storage: 'memory' }, { plugins: ephemeral }])
+    assert.deepEqual(await refused({ ...config, ...changes }), ['plugins.audit-log.dir'])
+  for (const changes of [
+    { plugins: { ...plugins, 'audit-log': { dir: 'audit' } } },
+    { cluster: false },
+    { storage: 'memory', plugins: ephemeral },
+  ])
+    assert.deepEqual(await refused({ ...config, ...changes }), [])
+})

@@ -19,7 +19,15 @@ function assertHidden(error: unknown): void {
 
 const mistakes: readonly (readonly [extension: string, text: string, expected: RegExp])[] = [
   ['yaml', `cluster:\n  secret: ${SECRET}\n name: a\n`, /bad indentation of a mapping entry \(line 3:2\)/],
-  ['yaml', `key: *${SECRET}`, /unidentified alias \(line 1:\d+\)/],
+  ['yaml', `key: *${SECRET}`, /\(line 1\)\. Put it in quotes/],
+  ['yaml', `key: ${SECRET}\nschedule: */30 * * * *\nlevel: 1`, /\(line 2\)\. Put it in quotes/],
+  ['yaml', `key: ${SECRET}\n\nschedule: * * * * *\nlevel: 1`, /\(line 3\)\. Put it in quotes/],
+  ['yaml', `backup: { key: ${SECRET}, schedule: @daily }`, /begins with .*@.* \(line 1\)/],
+  [
+    'yaml',
+    `a: &base { key: ${SECRET} }\nb:\n  c: 1\n d: *base`,
+    /bad indentation of a mapping entry \(line 4:2\)/,
+  ],
   ['yaml', `key: !${SECRET}`, /unknown scalar tag \(line 1:\d+\)/],
   ['yaml', `key: !${SECRET}!a b`, /undeclared tag handle \(line 1:\d+\)/],
   ['yaml', `key=${SECRET}`, /holds a text of 24 characters/],

@@ -66,8 +66,9 @@ describe('storage.postgres', () => {
     const env = { CONCORD_STORAGE_POSTGRES_URL: url, CONCORD_STORAGE_POSTGRES_TLS_CA: 'ca.pem' }
     const production = postgresIn(await loadConfig({ cwd, env, mode: 'production' }))
     assert.deepEqual([production?.url, production?.tls], [url, { ca: join(cwd, 'ca.pem'), verify: true }])
+    assert.equal(postgresIn(await loadConfig({ cwd, env })), undefined)
     assert.deepEqual(
-      (await loadConfig({ cwd, env })).refusals.map(({ path }) => path),
+      (await loadConfig({ cwd: project(t, file({})), env })).refusals.map(({ path }) => path),
       Object.keys(env),
     )
   })

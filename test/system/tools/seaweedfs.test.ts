@@ -4,7 +4,7 @@ import { randomBytes, randomUUID } from 'node:crypto'
 import { after, before, suite, test } from 'node:test'
 
 import { S3 } from '@aws-sdk/client-s3'
-import type { S3Options } from '../../../plugins/backup/options.ts'
+import type { S3Config } from '../../../plugins/backup/options.ts'
 import {
   KEYS,
   bucketTests,
@@ -34,7 +34,7 @@ before(async () => {
 
 after(() => server?.stop())
 
-const emptyFolder = (bucket: string): S3Options => ({
+const emptyFolder = (bucket: string): S3Config => ({
   bucket,
   prefix: `${randomUUID()}/`,
   endpoint: server!.endpoint,
