@@ -2,7 +2,7 @@
 import { hostname } from 'node:os'
 import { ConcordError, type PluginCommand } from '../../../engine/plugin.ts'
 import { DEFAULT_TTL } from '../input.ts'
-import { ALLOWS_LONG_TTL } from './input.ts'
+import { commandSections } from './input.ts'
 import type { HeldLock } from './types.ts'
 
 /** The lock's signal aborts a tenth of the TTL before the lock can pass on. The command gets half of that to exit. */
@@ -59,10 +59,7 @@ export const lockVerb: PluginCommand = {
         signal,
         graceMs: Math.min(GRACE_SHARE * ttl * 1000, MAX_GRACE_MS),
       })
-    await store.lock(
-      call.arguments['NAME'] as string,
-      options,
-      Object.assign(runCommand, { [ALLOWS_LONG_TTL]: true }),
-    )
+    commandSections.add(runCommand)
+    await store.lock(call.arguments['NAME'] as string, options, runCommand)
   },
 }
