@@ -30,7 +30,6 @@ export const CHUNKS: readonly Chunk[] = [
     'runtime/system/env-file.ts',
     'runtime/system/without-warnings.ts',
     'runtime/config/validate/modes.ts',
-    'runtime/config/validate/odd-paths.ts',
   ),
   inPlace('runtime/system/system-ports.ts'),
   named('definitions', 'engine/plugin-host/definition.ts'),

@@ -47,6 +47,12 @@ interface Counted {
   readonly untilMs: number
 }
 
+/** @throws `CONFIG_INVALID` */
+export const timetableOf = (cron: string | undefined, timeZone: string): Promise<Timetable> =>
+  Timetable.of(cron, timeZone, (field, problem) =>
+    invalidOption(field === 'cron' ? 'schedule' : field, problem),
+  )
+
 export class Schedule {
   readonly #ctx: Context
   readonly #backups: Backups
@@ -70,9 +76,12 @@ export class Schedule {
 
   /** @throws `CONFIG_INVALID` */
   static async of(ctx: Context, backups: Backups, { schedule, timeZone }: BackupConfig): Promise<Schedule> {
-    const timetable = await Timetable.of(schedule, timeZone, (field, problem) =>
-      invalidOption(field === 'cron' ? 'schedule' : field, problem),
-    )
+    const timetable = await timetableOf(schedule, timeZone)
+    if (timetable.next(ctx.clock.wallMs()) === undefined)
+      ctx.log.warn(
+        { cron: schedule, timeZone },
+        'all planned times of plugins.backup.schedule are in the past',
+      )
     return new Schedule(ctx, backups, timetable, `${schedule} ${timeZone}`)
   }
 

@@ -9,7 +9,7 @@
 import { createHmac, hkdfSync, timingSafeEqual } from 'node:crypto'
 
 import { MalformedError, Reader, Writer } from '../../core/codec/bytes.ts'
-import { isAddress } from './addresses.ts'
+import { isAddress } from '../../engine/helpers/address.ts'
 
 const MAGIC = Buffer.from('CNCDHERE', 'latin1')
 const VERSION = 1

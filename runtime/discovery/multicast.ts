@@ -17,7 +17,8 @@ import { createSocket, type Socket } from 'node:dgram'
 
 import { invalidArgument } from '../../core/base/arguments.ts'
 import type { Clock, Discovery, Entropy, Timer } from '../../engine/ports.ts'
-import { isAddress, sorted } from './addresses.ts'
+import { isAddress } from '../../engine/helpers/address.ts'
+import { sorted } from './addresses.ts'
 import { type Announcement, announcementKey, readAnnouncement, writeAnnouncement } from './announcement.ts'
 
 export interface MulticastOptions {

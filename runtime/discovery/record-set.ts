@@ -10,7 +10,8 @@
  */
 import { formatAddress } from '../../engine/helpers/address.ts'
 import { messageOf } from '../../core/errors.ts'
-import { isAddress, MAX_ADDRESSES, sorted } from './addresses.ts'
+import { isAddress } from '../../engine/helpers/address.ts'
+import { MAX_ADDRESSES, sorted } from './addresses.ts'
 import type { RecordType } from './dns-message.ts'
 import { type DnsResolver, ttlMsOf } from './dns-resolver.ts'
 

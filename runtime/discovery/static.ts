@@ -1,7 +1,8 @@
 /** The addresses that the configuration names. They never change. */
 import { ConcordError } from '../../core/errors.ts'
 import type { Discovery } from '../../engine/ports.ts'
-import { isAddress, MAX_ADDRESSES, sorted } from './addresses.ts'
+import { isAddress } from '../../engine/helpers/address.ts'
+import { MAX_ADDRESSES, sorted } from './addresses.ts'
 
 /** @throws `INVALID_OPTION` - an invalid address, or too many addresses. */
 export function staticDiscovery(addresses: readonly string[]): Discovery {

@@ -25,6 +25,7 @@ import { copyArgument } from '../../../core/codec/copy-argument.ts'
 import { type Admitted, admitLinearizably } from '../access/admission.ts'
 import { AbortError, ConcordError, messageOf } from '../../../core/errors.ts'
 import { type RetireDone, USERS, encodeSliceRetire } from '../../../core/machine/index.ts'
+import { isAddress } from '../../helpers/address.ts'
 import type { AdminRequest, AdminResult } from '../../node/admin.ts'
 import type { ReplicatedLog } from '../../node/replicated-log.ts'
 import { restrictedMember, restrictedStatus } from '../access/hidden-keys.ts'
@@ -278,9 +279,8 @@ function checkMember(member: unknown): string {
 }
 
 function checkAddress(address: unknown): string {
-  const port = typeof address === 'string' ? Number(/^[^\s/]+:(\d{1,5})$/.exec(address)?.[1]) : Number.NaN
-  if (port > 0 && port < 65_536) return address as string
-  const message = `found ${describe(address)}, expected host:port, where the node listens for peers`
+  if (typeof address === 'string' && isAddress(address)) return address
+  const message = `found ${describe(address)}, expected host:port, where the node listens for peers; an IPv6 host in brackets`
   throw new ConcordError('INVALID_ARGUMENT', message, { details: { field: 'address' } })
 }
 

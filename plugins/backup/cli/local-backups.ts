@@ -16,7 +16,7 @@ import { Keyring, withKey } from '../format/keyring.ts'
 import type { BackupConfig } from '../options.ts'
 import type { BackupService } from '../service.ts'
 import { directoryPlace } from '../targets/directory-place.ts'
-import { type BackupPlace, type KeptFile, directoryOf, placeOf } from '../targets/place.ts'
+import { type BackupPlace, type KeptFile, directoryAt, directoryOf, placeOf } from '../targets/place.ts'
 
 export type Call = StandaloneCommandCall<BackupService>
 
@@ -31,11 +31,7 @@ export const invalid = (field: string, reason: string): ConcordError =>
 /** Returns the absolute path of `--path`, or undefined without that flag. The directory need not exist. */
 export async function pathOf({ options }: Call): Promise<string | undefined> {
   const path = options['path'] as string | undefined
-  if (path === undefined) return undefined
-  if (path === '') throw invalid('path', 'found an empty text, expected a directory')
-  const stats = await stat(path).catch(() => undefined)
-  if (stats?.isDirectory() === false) throw invalid('path', `found the file ${path}, expected a directory`)
-  return resolve(path)
+  return path === undefined ? undefined : directoryAt(path)
 }
 
 /** Returns the directory of `--path`, or else the place of a stopped node. Returns undefined if the node is running. */

@@ -20,12 +20,6 @@ import { Runner } from './runner.ts'
 import { type OpenSchedule, openSchedulesOf } from './same-name.ts'
 import type { CloseScheduleOptions, Schedule, ScheduleOptions } from './types.ts'
 
-/**
- * Matches time zones of three letters, other than UTC and GMT. They are refused because `Intl` may not read them as the
- * user means them: it takes BST for Bangladesh, and EST for a zone without daylight saving time.
- */
-const ZONE_ABBREVIATION = /^(?!utc|gmt)[a-z]{3}$/i
-
 const checkOptions = optionsCheck({
   rules: {
     catchUp: 'boolean',
@@ -63,10 +57,6 @@ export async function schedule(
   checkOptions(options, 'schedule')
   const { timeZone = 'UTC', catchUp = false, backlog = 100, retries = 0, retryDelayMs = 1000 } = options
   const ttl = checkTtl('schedule: ttl', options.ttl)
-  if (typeof timeZone === 'string' && ZONE_ABBREVIATION.test(timeZone)) {
-    const expected = 'a name such as "Europe/Berlin": an abbreviation can mean several zones'
-    throw invalidArgument('timeZone', timeZone, expected, { prefix: 'schedule', code: 'INVALID_OPTION' })
-  }
   const timetable = await Timetable.of(cron, timeZone, (field, problem) => {
     const [code, details] =
       field === 'cron'

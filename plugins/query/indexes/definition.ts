@@ -34,6 +34,7 @@ export interface NewIndex {
 const MAX_PATHS = 8
 const MAX_NAME_LENGTH = 100
 const MAX_PREFIX_BYTES = 1024
+const WELL_FORMED = 'a string without lone surrogates'
 
 /** @throws `INVALID_ARGUMENT` */
 export function readDefinition({
@@ -55,6 +56,7 @@ export function readDefinition({
     throw invalidArgument('paths', description, `1 to ${MAX_PATHS} paths`, { described: true })
   }
   if (multi && all.length > 1) throw invalidArgument('multi', multi, 'false with several paths')
+  if (!prefix.isWellFormed()) throw invalidArgument('prefix', prefix, WELL_FORMED)
   if (Buffer.byteLength(prefix) > MAX_PREFIX_BYTES)
     throw invalidArgument('prefix', prefix, `at most ${MAX_PREFIX_BYTES} bytes, as a key`)
   const names = all.map((rawPath, at) => namesIn(rawPath, paths === undefined ? 'path' : `paths[${at}]`))
@@ -71,6 +73,7 @@ export function checkName(name: string): string {
     throw invalidArgument('name', `${name.length} characters`, `1 to ${MAX_NAME_LENGTH} characters`, {
       described: true,
     })
+  if (!name.isWellFormed()) throw invalidArgument('name', name, WELL_FORMED)
   return name
 }
 

@@ -19,7 +19,7 @@ import { type DevDirectory, takeDirectory } from '../../dev/directory.ts'
 import { asRecord, inWords, KEYS, Screen, tableOf } from '../../dev/screen.ts'
 import { VERSION } from '../../../engine/helpers/version.ts'
 import { systemPorts } from '../../system/system-ports.ts'
-import type { Cli } from '../cli.ts'
+import { type Cli, directoryIn } from '../cli.ts'
 import { exitWhenPipeCloses } from '../exit.ts'
 import { COMMAND, EXIT, invalidValue, nodeExitCodeOf, sentenceOf } from '../failure.ts'
 import { SAME_SIGNAL_MS, SIGNALS, watchNpm } from '../npm.ts'
@@ -40,7 +40,7 @@ export async function dev(cli: Cli, options: Options): Promise<number> {
   exitWhenPipeCloses()
   let directory: DevDirectory | undefined
   try {
-    const dir = resolve(options.dir ?? '.concord-dev')
+    const dir = resolve(directoryIn(options.dir, '--dir') ?? '.concord-dev')
     directory = await takeDirectory(dir, count, options.fresh === true)
     const file = cli.config === undefined ? await locateConfig(process.cwd()) : resolve(cli.config)
     return await new DevSession(cli, directory).run(file)

@@ -11,11 +11,12 @@ import fs from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { dirname, join, relative } from 'node:path'
 import { inShell } from '../../../core/base/hints.ts'
+import { NAME_PATTERN } from '../../../engine/helpers/address.ts'
 import { makeDurableDirectory } from '../../../engine/helpers/durable-files.ts'
 import { messageOf } from '../../../core/errors.ts'
 import { systemPorts } from '../../system/system-ports.ts'
 import { replaceFiles } from '../../system/replace-file.ts'
-import { type Cli, whole } from '../cli.ts'
+import { type Cli, directoryIn, whole } from '../cli.ts'
 import { CliError, COMMAND, invalidValue } from '../failure.ts'
 import { createAuthority, isAddress, issue as sign, type Issued, type Validity } from './x509.ts'
 
@@ -32,11 +33,12 @@ const EARLIER_MS = 3_600_000
 const MAX_DAYS = 36_500
 /** The base name of the authority's two files. A node cannot have this name, because its files would replace them. */
 const AUTHORITY = 'ca'
-const NODE_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
+const NODE_NAME = new RegExp(NAME_PATTERN)
 const DNS_NAME = /^(?:\*\.)?[A-Za-z0-9_](?:[A-Za-z0-9._-]{0,251}[A-Za-z0-9_])?$/
 
 export async function init(cli: Cli, flags: Flags): Promise<void> {
   const validity = validityOf(flags.days)
+  directoryIn(flags.dir, '--dir')
   const files = filesOf(flags.dir, AUTHORITY)
   await mayWrite(cli, files, 'the certificates that it signed are not valid with a new authority')
   await write(files, createAuthority('Concord development CA', validity))
@@ -56,6 +58,7 @@ export async function issue(cli: Cli, name: string, flags: Flags): Promise<void>
     if (isAddress(san) || DNS_NAME.test(san)) continue
     throw invalidValue('--san', san, 'a DNS name or an address')
   }
+  directoryIn(flags.dir, '--dir')
   const authority = await authorityIn(flags.dir)
   const { issued, untilMs } = signedBy(authority, names, validityOf(flags.days), flags.dir)
   const files = filesOf(flags.dir, name)

@@ -8,7 +8,7 @@
  * in the config itself, in a section such as `env.production`, or by an environment variable. An option without an
  * entry has its default. `placeOf` adds that origin to the path in a message.
  */
-import { isLoopback, parseAddress } from '../../../engine/helpers/address.ts'
+import { isAddress, isLoopback, parseAddress } from '../../../engine/helpers/address.ts'
 import type { CoreConfig } from '../types.ts'
 import { isThenable } from '../../../core/base/guards.ts'
 import { type Layer, type Tree, isPlainObject, sourceOf, stringsIn, valueAt } from '../load/layers.ts'
@@ -18,7 +18,7 @@ import { filesIn, type WithStorage } from '../storage.ts'
 import { problemOfBuildOutput } from './build-output.ts'
 import type { Finding, Refusal } from './findings.ts'
 import { isProduction } from './modes.ts'
-import { unreplacedIn } from './odd-paths.ts'
+import { unreplacedIn } from '../../../engine/helpers/odd-paths.ts'
 import { asUnset, describe, placeOf, type Problem, written } from './problems.ts'
 
 /**
@@ -121,7 +121,7 @@ export function checkTogether(
   const finds = discovery !== undefined && (discovery.dns !== undefined || discovery.multicast)
   for (const name of discovery?.dns ?? []) {
     // Accept a name without a colon, or `host:port` with a port other than 0.
-    if (!/:/.test(name) || /^[^:]+:(?!0$)\d{1,5}$/.test(name)) continue
+    if (!/:/.test(name) || (isAddress(name) && !name.startsWith('['))) continue
     wrong('cluster.discovery.dns', `expected the name of a service or host:port, found "${name}"`)
   }
   if (cluster.expect !== undefined && !finds) {
@@ -158,12 +158,11 @@ export function checkTogether(
   }
   // Check the port of each member, and of `cluster.listen`, which this loop treats as a member named ''. Port 0 is
   // allowed only in `cluster.listen`.
-  for (const [member, address] of Object.entries({ ...cluster.members, '': cluster.listen })) {
-    const port = Number(address.slice(address.lastIndexOf(':') + 1))
-    const path = member === '' ? 'cluster.listen' : `cluster.members.${member}`
-    if (port > 65_535 || (port === 0 && member !== ''))
-      wrong(path, `expected a port of 1 to 65535, found ${port}`)
-  }
+  for (const [member, address] of Object.entries(cluster.members ?? {}))
+    if (!isAddress(address)) wrong(`cluster.members.${member}`, addressProblem(address))
+  if (cluster.advertise !== undefined && !isAddress(cluster.advertise))
+    wrong('cluster.advertise', addressProblem(cluster.advertise))
+  if (parseAddress(cluster.listen) === undefined) wrong('cluster.listen', addressProblem(cluster.listen))
   if (cluster.secret !== undefined && cluster.tls !== undefined) {
     wrong('cluster', 'has both secret and tls; peers authenticate by one of them')
   }
@@ -310,4 +309,11 @@ function referenceInSecret(rawText: string): string | undefined {
   // `$uperSecretPassword` may be meant as it is written, unless there is a variable of that name.
   const isReference = /^\$[{(]|^[^a-z]+$/.test(match.reference) || match.replaced !== undefined
   return isReference ? match.reference : undefined
+}
+
+/** Says what is wrong with an address that has the form `host:port`. */
+function addressProblem(address: string): string {
+  const port = Number(address.slice(address.lastIndexOf(':') + 1))
+  if (port === 0 || port > 65_535) return `expected a port of 1 to 65535, found ${port}`
+  return 'expected a host of at most 255 characters, found a longer one'
 }

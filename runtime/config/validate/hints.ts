@@ -10,7 +10,7 @@
  */
 import { didYouMean, numberHint } from '../../../core/base/hints.ts'
 import { withoutCredentials } from '../../../core/base/quote.ts'
-import { isQuoted } from './odd-paths.ts'
+import { isQuoted } from '../../../engine/helpers/odd-paths.ts'
 import { optionsOf, type Schema } from '../options.ts'
 import { configSchema } from '../schema.ts'
 import { isConnectionString } from '../storage.ts'

@@ -12,7 +12,7 @@ import { type Layer, type Tree, sourceOf, valueAt } from '../load/layers.ts'
 import { longestPollMs, parsePostgresUrl, postgresIn, type WithStorage } from '../storage.ts'
 import type { CoreConfig } from '../types.ts'
 import type { Finding } from './findings.ts'
-import { isQuoted, unreplacedIn } from './odd-paths.ts'
+import { isQuoted, unreplacedIn } from '../../../engine/helpers/odd-paths.ts'
 import { asUnset, describe, placeOf, type Problem } from './problems.ts'
 
 type Checked = Pick<CoreConfig, 'cluster' | 'shared'> & WithStorage

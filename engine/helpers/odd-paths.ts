@@ -1,6 +1,7 @@
 /**
  * Detects paths that are written for a shell, which nothing here expands: `~/data`, `$HOME/data`, quotes from an env
- * file, a Windows line end. A node would start on an empty directory of that name.
+ * file, a Windows line end. A node would start on an empty directory of that name, and a backup would land in one.
+ * The config, the calls and the command line all check their directories here.
  */
 import { existsSync } from 'node:fs'
 import { homedir } from 'node:os'
@@ -13,10 +14,17 @@ import { resolve } from 'node:path'
 const REFERENCE =
   /\$\{([A-Za-z_]\w*)(?:[-:?+=].*?)?\}+|\$\(([A-Za-z_]\w*)\)|\$([A-Za-z_]\w*)|%([A-Za-z_]\w*)%/g
 
-/** What is wrong with a path, and what to write instead; undefined if nothing is, or if a file of that name exists. */
-export function oddPath(path: string, base: string): string | undefined {
-  const problem = oddity(path)
+/** What was found, and what to write instead; undefined if nothing is wrong, or if a file of that name exists. */
+export function oddPath(path: string, base = '.'): string | undefined {
+  const mistake = oddity(path)
+  const problem = urlProblem(path) ?? (mistake && `found ${JSON.stringify(path)}: ${mistake}`)
   return problem === undefined || existsSync(resolve(base, path)) ? undefined : problem
+}
+
+/** The URL is not shown, because it may have a password. */
+function urlProblem(path: string): string | undefined {
+  const scheme = /^[a-z][a-z\d+.-]+:\/\//i.exec(path)?.[0]
+  return scheme && `found a URL that begins with ${scheme}, expected a path on this machine`
 }
 
 /** `docker --env-file` and systemd may pass on the quotes of a value that was written for a shell. */
