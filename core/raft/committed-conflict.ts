@@ -33,11 +33,8 @@ export class CommittedConflict extends Error {
   }
 }
 
-/** The highest index that this node knows as committed, including what it saved before its last restart. */
-const knownCommit = (raft: RaftState): Index => Math.max(raft.commitIndex, raft.recordedCommitIndex)
-
 /**
- * Returns what this node must save to detect conflicts after a restart.
+ * Returns what this node must save so that it knows after a restart which entries are committed.
  *
  * Returns undefined while the current term is not on disk, because the node could then restart in an earlier term. The
  * leader of that term may rightly lack entries that a later leader has committed (Figure 3.7 of the thesis), which
@@ -45,7 +42,7 @@ const knownCommit = (raft: RaftState): Index => Math.max(raft.commitIndex, raft.
  */
 export function commitRecord(raft: RaftState): CommitRecord | undefined {
   const { log } = raft
-  const index = Math.min(knownCommit(raft), log.durableIndex)
+  const index = Math.min(raft.commitIndex, log.durableIndex)
   const term = termAt(log, index)
   if (raft.durable.term !== raft.term || typeof term !== 'number') return undefined
   return { entry: { index, term }, termStarts: startsThrough(log.termStarts, index) }
@@ -58,7 +55,7 @@ export function commitRecord(raft: RaftState): CommitRecord | undefined {
 export function checkCommitted(raft: RaftState, leader: NodeId, leaderEntry: EntryId): void {
   const { log } = raft
   const { index, term } = leaderEntry
-  if (index > knownCommit(raft)) return
+  if (index > raft.commitIndex) return
   const ours = termAt(log, index)
   // The term of a compacted entry is not in the log any more, but it cannot be above the term of the base.
   if (ours === 'compacted' ? term > log.base.term : term !== ours) throw new CommittedConflict(index, leader)
@@ -95,7 +92,7 @@ const knowsBase = ({ log }: RaftState): boolean => (log.termStarts[0]?.index ?? 
 
 /** Returns the index of a conflict with a leader of this term or a later one, or undefined if none is found. */
 function conflictWith(raft: RaftState, leaderStarts: readonly TermStart[]): Index | undefined {
-  const committed = knownCommit(raft)
+  const committed = raft.commitIndex
   if (differsAt(raft, leaderStarts, committed))
     return firstDifference(raft.log.termStarts, leaderStarts, committed)
   return reusedTerm(raft.log.termStarts, leaderStarts, committed)
@@ -114,7 +111,7 @@ function conflictWithStale(
   leaderStarts: readonly TermStart[],
 ): Index | undefined {
   const theirCommit = message.type === 'appendEntries' ? message.commitIndex : message.meta.index
-  const committed = Math.min(knownCommit(raft), theirCommit)
+  const committed = Math.min(raft.commitIndex, theirCommit)
   return differsAt(raft, leaderStarts, committed)
     ? firstDifference(raft.log.termStarts, leaderStarts, committed)
     : undefined

@@ -22,7 +22,7 @@ import { clusterTimeNow as clusterTimeIn } from './clock.ts'
 import { commitRecord as commitRecordOf } from './committed-conflict.ts'
 import { type LogProgress, contactAtMs, logProgress as logProgressIn } from './contact.ts'
 import type { Input } from './input.ts'
-import { bytesBetween, effectiveMembership, lastStamp } from './log.ts'
+import { bytesBetween, committedMembership, effectiveMembership, lastStamp } from './log.ts'
 import { isJoint, isSoleVoter, isVoter, type MembershipChange } from './membership.ts'
 import type { CurrentMembership } from './next-membership.ts'
 import { membershipDue as membershipDueIn, promotable as promotableIn } from './promotion.ts'
@@ -166,6 +166,12 @@ export function committedBytesAfter(raft: Raft, index: Index): number {
  */
 export function membershipNow(raft: Raft): CurrentMembership {
   return effectiveMembership(inside(raft).log)
+}
+
+/** Whether the entries that this node knows as committed make it a member. */
+export function isCommittedMember(raft: Raft): boolean {
+  const { config, log, commitIndex } = inside(raft)
+  return Object.hasOwn(committedMembership(log, commitIndex).membership.members, config.id)
 }
 
 /** Whether the current membership is committed, and not joint. */

@@ -70,8 +70,8 @@ export interface Entry {
 export type TermStart = Pick<Entry, 'index' | 'term' | 'clusterTime' | 'wallTime'>
 
 /**
- * What a node knew to be committed. The record is kept across restarts, so that the node can recognize a leader whose
- * log contradicts those entries (committed-conflict.ts).
+ * What a node knew to be committed. The record is kept across restarts, so that the node can apply those entries
+ * without a leader, and can recognize a leader whose log contradicts them (committed-conflict.ts).
  */
 export interface CommitRecord {
   /** A committed entry that was durable on this node. Its index and term are 0 if there is none. */

@@ -457,6 +457,8 @@ export interface LocalReads {
    * Returns the value of `key` synchronously, or `undefined` if the key does not exist. Like `db.get` with
    * `consistency: 'eventual'`, it reads this node's own copy, which may be out of date. It throws the same errors as
    * `db.get`.
+   *
+   * @throws `NOT_READY` - The node has no copy yet, because it is a new member of a cluster. Await `db.ready()` first.
    */
   get<T = unknown>(key: Key): T | undefined
   /**

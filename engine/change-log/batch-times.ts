@@ -45,6 +45,16 @@ export class BatchTimes {
     if (this.#lists.size > MAX_BLOCKS) this.#lists.delete(this.#lists.keys().next().value!)
   }
 
+  /** Finds the revision of the block's first listed batch from `clusterTime` on, and tells if any batch is earlier. */
+  since(
+    block: Block,
+    clusterTime: number,
+  ): { readonly first: number | undefined; readonly hasEarlier: boolean } {
+    const { revisions = [], clusterTimes = [] } = this.#lists.get(block) ?? {}
+    const at = bisect(clusterTimes, (batchTime) => batchTime < clusterTime)
+    return { first: revisions[at], hasEarlier: at > 0 }
+  }
+
   /** Returns the block's last listed batch up to the revision `through`, if there is one. */
   lastIn(block: Block, through: number): LastBatch | undefined {
     const list = this.#lists.get(block)

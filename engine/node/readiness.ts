@@ -57,9 +57,18 @@ export interface ReadinessOwner {
    * as the first token. Returns undefined if nothing is missing.
    */
   awaitedState(): string | undefined
+  /** Called when the node has caught up with a leader, and again at each `update` until it is first ready. */
+  onCaughtUp(): void
   /** Called once, when the node is ready for the first time. */
   onFirstReady(): void
 }
+
+const CAUGHT_UP: ReadonlySet<ReadinessState> = new Set([
+  'lagging',
+  'awaiting-state',
+  'awaiting-vote',
+  'ready',
+])
 
 export class Readiness {
   /** Set before the node starts. */
@@ -127,6 +136,7 @@ export class Readiness {
   update(): void {
     if (this.#wasReady && this.#waiting.size === 0) return
     const { state } = this
+    if (!this.#wasReady && CAUGHT_UP.has(state)) this.owner?.onCaughtUp()
     if (state === 'ready' && !this.#wasReady) {
       this.#wasReady = true
       this.owner?.onFirstReady()

@@ -116,3 +116,9 @@ export function failureText(cause: unknown): string {
   if (!ConcordError.is(cause)) return cause === undefined ? '' : ' with an unexpected error: see its log'
   return cause.code === 'STOPPED' ? '' : ` with ${cause.code}: ${cause.message}`
 }
+
+/** The error of an `eventual` read on a node that has no data to answer from. `waitsFor` comes from its status. */
+export function noDataError(waitsFor: string | null, cause?: Error): ConcordError {
+  const text = `this node has no copy of the data yet: it waits for ${waitsFor ?? 'a leader'}. Read when it is ready (await db.ready()), or on another node`
+  return new ConcordError('NOT_READY', text, { cause })
+}

@@ -168,10 +168,8 @@ export class OpenNode extends Kv implements Concord {
     // The log exists before the node, and is started after it. So it cannot become ready before this line.
     replicatedLog.readiness.owner = {
       awaitedState: () => firstState?.waitsFor ?? awaitedToken(config, host),
-      onFirstReady: () => {
-        calls.catchUpLog?.caughtUp()
-        listeners.emit('ready', { revision: replicatedLog.machine.revision })
-      },
+      onCaughtUp: () => calls.caughtUp(),
+      onFirstReady: () => listeners.emit('ready', { revision: replicatedLog.machine.revision }),
     }
   }
 

@@ -90,11 +90,11 @@ export class NodeControl {
   }
 
   /**
-   * The revision after which a stream begins that is called now. Undefined while a restarted node replays its log,
+   * The revision after which a stream begins that is called now. Undefined until the node has caught up,
    * because a stream from `appliedRevision` would then deliver old changes as new ones.
    */
   get streamRevision(): number | undefined {
-    return this.#parts.replicatedLog.replay?.isOver === false ? undefined : this.appliedRevision
+    return this.#parts.calls.streamStarts.hasCaughtUp ? this.appliedRevision : undefined
   }
 
   /** The socket at which other processes reach this node. */

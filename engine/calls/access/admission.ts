@@ -64,14 +64,11 @@ export class Admission {
   readonly authorizes: boolean
   /** A plugin that is not built in taps `authorize`, `write` or `read`. Only such a tap may use a call's signal. */
   readonly hasForeignTaps: boolean
-  /** Tells how far the node is with applying its log again after a restart. */
-  readonly replay: ReplicatedLog['replay']
   readonly #authorizer: Authorizer
 
   constructor({ hooks, machine, replay, foreignPlugins = [], gate }: AdmissionParts) {
     this.values = new ValueHooks(hooks, machine)
     this.gate = gate
-    this.replay = replay
     this.authorizes = hooks.authorize.isUsed()
     const tappingPlugins = [...hooks.authorize.taps.map(({ name }) => name), ...valuePlugins(hooks)]
     this.hasForeignTaps = tappingPlugins.some((name) => foreignPlugins.includes(name))

@@ -165,7 +165,7 @@ const isDecidedByState = (request: CallRequest): boolean => request.decidedBy !=
 const notReplayed = (): ConcordError =>
   new ConcordError(
     'NOT_READY',
-    'this node has restarted, and cannot authorize calls until it has found a leader and applied its log again',
+    'this node has just started, and cannot authorize calls until it has found a leader and caught up',
   )
 
 /** @param kind tells the taps whether they see the call for the first time, or it is running already. */

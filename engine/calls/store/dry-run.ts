@@ -44,6 +44,7 @@ import { encodeBare, whenEncoded } from '../write/bare-command.ts'
 import { copyWrites } from '../write/copied-values.ts'
 import { accessOf } from '../write/requested-write.ts'
 import { INVOKE } from './internal.ts'
+import { sizeLimitsOf } from '../../node/size-limits.ts'
 
 /**
  * The limit on unfinished dry runs per node. Each takes a few hundred bytes, plus the copy of the state machine if it
@@ -128,7 +129,7 @@ async function checkBatch(
 ): Promise<Checked> {
   const { log, admission, clock } = backend
   const call = { ...checked, isDryRun: true }
-  const txn = checkTxn(request, log.machine.settings.batch)
+  const txn = checkTxn(request, sizeLimitsOf(log).batch)
   const writes = copyWrites(txn.success.filter((op): op is Write => op.op !== 'get')).own
   // Authorize the batch under the name of the method that would really write it.
   const name = txn.compares.length > 0 ? 'txn' : writes[0]?.op === 'delete' ? 'deleteMany' : 'putMany'

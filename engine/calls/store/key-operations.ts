@@ -47,6 +47,7 @@ import type {
 } from '../../../core/api/types.ts'
 import { NO_ACCESS, encodeOne, singleWrite } from '../write/requested-write.ts'
 import { put as runPut, write } from '../write/write.ts'
+import { sizeLimitsOf } from '../../node/size-limits.ts'
 
 /** The kind of a parameter that is a key, so that a declaration can say `params: { key }`. */
 const key = 'data'
@@ -71,7 +72,7 @@ const checkKeys = (_: unknown, keys: readonly Key[]): void =>
  * The most items that one call may have. It is a setting of the cluster, and the machine checks it again when it
  * applies a write.
  */
-const batchLimit = ({ log }: Backend): number => log.machine.settings.batch
+const batchLimit = ({ log }: Backend): number => sizeLimitsOf(log).batch
 
 /**
  * The limit to apply while the items of a write are validated. A call with a request id gets no limit here. It may be a

@@ -3,7 +3,7 @@ import type { Entry, Key } from '../../../core/api/types.ts'
 import { checkKey } from '../../../core/codec/index.ts'
 import { expiresAt, find, openAt } from '../../../core/machine/index.ts'
 import type { LocalReads } from '../../api/store.ts'
-import { stoppedError } from '../../node/state-errors.ts'
+import { noDataError, stoppedError } from '../../node/state-errors.ts'
 import { OPTIONS, checkLocalRead, refuseInnerToken } from '../options/call-options.ts'
 import { NO_SLOT, entryOf, liveRecord, readAccess } from '../read/read.ts'
 import type { StoreContext } from './store-context.ts'
@@ -15,7 +15,6 @@ import type { StoreContext } from './store-context.ts'
 export function localReads(store: StoreContext): LocalReads {
   const { backend, parts } = store
   const { log, admission } = backend
-  const isRefused = (): boolean => parts.refusal() !== undefined || parts.localRefusal?.() !== undefined
   const checkOptions = (options: unknown, collection: unknown): void => {
     if (admission.authorizes) refuseInnerToken(options)
     checkLocalRead(options, collection)
@@ -24,9 +23,8 @@ export function localReads(store: StoreContext): LocalReads {
     checkOptions(options, collection)
     checkKey(key)
     const call = store.check(undefined, OPTIONS.read)
-    const refusal = parts.localRefusal?.()
-    if (refusal !== undefined) throw refusal
     if (log.isStopped) throw stoppedError(log.stopCause)
+    if (!log.canReadNow('eventual')) throw noDataError(log.status().waitsFor)
     const now = log.clusterTimeNow()
     const { request } = admission.admit('get', [readAccess(key)], call)
     const record = liveRecord(log.machine.users, key, now)
@@ -34,7 +32,7 @@ export function localReads(store: StoreContext): LocalReads {
   }
   const get = (key: Key, options?: unknown, collection?: unknown): unknown => {
     checkOptions(options, collection)
-    const mayBeRefused = admission.authorizes || log.isStopped || isRefused()
+    const mayBeRefused = admission.authorizes || !log.canReadNow('eventual') || parts.refusal() !== undefined
     if (mayBeRefused || admission.values.hasReadHookFor(checkKey(key))) return getEntry(key)?.value
     const { users } = log.machine
     const slot = find(users, key)

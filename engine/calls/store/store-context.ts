@@ -36,6 +36,7 @@ import type { MethodCalls, PluginCalls } from './plugin-calls.ts'
 import { type CalledOn, ReportedCall } from './reported-call.ts'
 import { checkDefaults } from '../options/store-defaults.ts'
 import type { UnfinishedCalls } from './unfinished-calls.ts'
+import type { StreamStarts } from '../../node/stream-starts.ts'
 import type { HoldAnswer } from './held-answers.ts'
 
 /** What a store needs from its node. All stores that are derived from one store share its parts. */
@@ -53,8 +54,8 @@ export interface KvParts extends Omit<Backend, 'lane'> {
   readonly refusal: () => Error | undefined
   /** Replaces `refusal` for the steps of an operation in progress, so that the operation can finish. */
   readonly stepRefusal?: (() => Error | undefined) | undefined
-  /** Returns a further error that refuses only the reads of `local`, which are synchronous and cannot wait. */
-  readonly localRefusal?: (() => Error | undefined) | undefined
+  /** Tells where a stream begins that is called before the node has caught up. By default the node always has. */
+  readonly streamStarts?: StreamStarts | undefined
   /** Delays the result of a call that may write, until plugins have finished work that must come first. */
   readonly hold?: HoldAnswer | undefined
   /**

@@ -89,11 +89,15 @@ export class SpaceReads {
   /**
    * Yields the keys in a range, with their values. It reads `SCAN_STEP` keys at a time, and lets other work run in
    * between. So it is not a snapshot: later steps can see writes that were made during the scan.
+   *
+   * @param mayLackData lets an `eventual` scan go ahead on a node that has no data yet, instead of waiting for them.
    */
-  async *scan<T>(options: ScanOptions, call: Call): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
-    // Skip the read point if the call demands no freshness. Otherwise the scan would block in a new cluster that has
-    // not received its initial data yet, because even an `eventual` read point waits for that data.
-    const isLocal = call.consistency === 'eventual' && call.minRevision === 0
+  async *scan<T>(
+    options: ScanOptions,
+    call: Call,
+    mayLackData: boolean,
+  ): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
+    const isLocal = mayLackData && call.consistency === 'eventual' && call.minRevision === 0
     const point = isLocal ? undefined : await readPointOf(this.#log(), call)
     let { after } = options
     let left = options.limit ?? Infinity

@@ -41,6 +41,7 @@ import type { WriteAuthority } from './space-proposals.ts'
 import { SpaceReads } from './space-reads.ts'
 import { SpaceWriter } from './space-writer.ts'
 import { RESTORED_SPACE } from './transient-spaces.ts'
+import { sizeLimitsOf } from '../../node/size-limits.ts'
 
 const READ_OPTIONS: readonly string[] = [...OPTIONS.read]
 
@@ -96,7 +97,7 @@ export class PluginState implements PluginSpace {
   ): Promise<{ readonly succeeded: boolean; readonly revision: Revision }> {
     return this.#writer.writeKeys<TxnDone, Pick<TxnDone, 'succeeded' | 'revision'>>(() => {
       const call = this.#writer.checkOptions(options, OPTIONS.write)
-      const txn = checkTxn(copyArgument(request), this.#parts.log().machine.settings.batch)
+      const txn = checkTxn(copyArgument(request), sizeLimitsOf(this.#parts.log()).batch)
       return {
         call,
         encode: (bytes, header, maxBytes) => encodeTxn(bytes, header, txn, maxBytes),
@@ -151,19 +152,20 @@ export class PluginState implements PluginSpace {
       signal,
       ...range
     } = options
-    return this.#scan<T>(range, { consistency, minRevision, timeoutMs, signal })
+    return this.#scan<T>(range, { consistency, minRevision, timeoutMs, signal }, isLocal)
   }
 
   async *#scan<T>(
     options: ScanOptions,
     read: ReadOptions,
+    mayLackData: boolean,
   ): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
     const { signal, timeoutMs, guard: _, ...others } = this.#writer.authority?.defaults() ?? {}
     // A scan may go on after its operation has returned, and the operation's signal aborts at that moment. So the scan
     // does not inherit the signal. It inherits the operation's remaining time only if the signal has not aborted yet.
     const defaults = { ...others, timeoutMs: signal?.aborted === true ? undefined : timeoutMs }
     const call = checkCall(this.#parts.rules, defaults, read, OPTIONS.read)
-    yield* this.#parts.reads.scan<T>(options, call)
+    yield* this.#parts.reads.scan<T>(options, call, mayLackData)
   }
 
   /**

@@ -1,6 +1,6 @@
 /**
- * Stores how much of the log is committed, every half second while that changes. Raft itself forgets it at a restart. With
- * the record, a member that was killed still refuses a leader that lacks those entries (core/raft/committed-conflict.ts).
+ * Stores how much of the log is committed, every half second while that changes. With the record, a restarted member can
+ * apply those entries without a leader, and still refuses a leader that lacks them (core/raft/committed-conflict.ts).
  */
 import { untilBeat } from '../../../core/base/time.ts'
 import type { Clock, CommitStore, Timer } from '../../ports.ts'

@@ -150,11 +150,6 @@ export class FirstState implements StateKeeping {
       : `the newest backup to be restored: ${problem}`
   }
 
-  /** The error for a call that cannot wait; undefined unless the state is awaited. */
-  get refusal(): ConcordError | undefined {
-    return this.isAwaited ? this.#notReady() : undefined
-  }
-
   /** The warning for `status().unsafe` if the cluster has autopilot, but no backup would be restored after a loss. */
   get unsafe(): string[] {
     if (!this.#ports.hasAutopilot || this.keeper !== undefined) return []

@@ -1,11 +1,11 @@
 /**
  * Lets a member of a cluster remember across restarts which entries of its Raft log were committed. With that
- * knowledge, the member can recognize a leader whose log contradicts those entries.
+ * knowledge, the member can apply those entries without a leader, and recognize a leader whose log contradicts them.
  *
  * The file `committed` holds the latest `CommitRecord`. That record has the index and term of a committed entry. Its
  * `termStarts` say at which entry each of the latest Raft terms began.
  *
- * The file is only an additional check. No write to the log waits for it, and a node also starts without it.
+ * The file is not needed for safety. No write to the log waits for it, and a node also starts without it.
  *
  * The file has two slots of fixed size, which are overwritten alternately. If a crash tears the write of record 7, the
  * other slot still has record 6. Overwriting also means that the file does not grow after its creation.

@@ -64,6 +64,9 @@ for (const end of ['stop', 'crash'] as const) {
 test('it serves its callers if the cluster had auth, but never a token', async (t) => {
   const { cluster, forgetAuth } = await start(t)
   await cluster.node('n1').db.put('k', 1)
+  // Let the member record that the key is committed. Without any key, it would wait for a leader.
+  await cluster.advance(1000)
+  await cluster.node('n1').db.put('later', 1)
   for (const { name } of cluster.nodes) cluster.crash(name)
   forgetAuth()
   await Promise.all(callsOn((await cluster.start('n1')).db))
