@@ -54,6 +54,7 @@ export async function monitoredCluster(t: TestContext): Promise<readonly Monitor
   const environments = NAMES.map((name, at) => ({
     CONCORD_NODE_ID: name,
     CONCORD_DATA_DIR: join(cwd, name),
+    CONCORD_AUDIT_LOG_DIR: join(cwd, name, 'audit'),
     CONCORD_CLUSTER_LISTEN: members[name]!,
     CONCORD_CLUSTER_TLS_CERT: join(cwd, `tls/${name}.pem`),
     CONCORD_CLUSTER_TLS_KEY: join(cwd, `tls/${name}.key`),

@@ -6,20 +6,27 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { Concord } from '../../../../runtime/index.ts'
+import { TIMEOUT_BY_CLOCK } from '../../../support/deadlines.ts'
 import { localCluster } from '../../../support/local-cluster.ts'
 import { until } from '../../../support/until.ts'
 
 /** The test removes the member itself, so the plugin must not do that first on a slow machine. */
 const autopilot = { ephemeral: true, failoverMs: 600_000 }
-const plugins = { autopilot, 'audit-log': { anchorMs: 10, deadlineMs: 60_000 } }
+const pluginsIn = (dir: string) => ({
+  autopilot,
+  'audit-log': { dir: join(dir, 'audit'), anchorMs: 10, deadlineMs: 60_000 },
+})
 
 const idOf = async (db: Concord): Promise<string | undefined> =>
   (await db.status().catch(() => undefined))?.node.id
 
 for (const shared of [false, true]) {
   test(`a node ${shared ? 'that is shared' : 'of open()'} rejoins, deletes only its own old files, and continues its audit log`, async (t) => {
-    const cluster = await localCluster(t, ['a', 'b'], { plugins })
-    const [a, first] = (await cluster.startAll()) as [Concord, Concord]
+    const cluster = await localCluster(t, ['a', 'b'])
+    const start = (name: string, more = {}): Promise<Concord> =>
+      cluster.start(name, { plugins: pluginsIn(join(cluster.dir, name)), ...more })
+    const [a, first] = await Promise.all([start('a'), start('b')])
+    await Promise.all([a, first].map((db) => db.ready(TIMEOUT_BY_CLOCK)))
     await first.put('key', 1)
     const id = (await idOf(first))!
     await a.cluster.demote('b')
@@ -29,7 +36,7 @@ for (const shared of [false, true]) {
     const dir = join(cluster.dir, 'b')
     await writeFile(join(dir, 'log', 'notes.txt'), 'not of the node')
 
-    const db = await cluster.start('b', { shared })
+    const db = await start('b', { shared })
     await until('it is a new incarnation', async () => ![id, undefined].includes(await idOf(db)))
     assert.equal(await db.get('key', { consistency: 'eventual' }), 2)
     await until('the old data is gone', () => !existsSync(join(dir, 'before-rejoin')))
