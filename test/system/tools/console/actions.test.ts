@@ -330,6 +330,7 @@ test("the console's actions", MANY_SUBTESTS, async (suite) => {
 
   await suite.test('the next user sees nothing of the session before', async (t) => {
     const viewer = await db.tokens.create({ name: 'viewer', roles: ['viewer'] })
+    await Promise.all([db.put('handed-over', 1), db.backup.create()])
     const own = await open(t, { url, token, view: 'backups' })
     // Messages no longer end by themselves.
     await own.evaluate(`{
@@ -340,8 +341,8 @@ test("the console's actions", MANY_SUBTESTS, async (suite) => {
     await own.route('**/verify', late.resolve)
     await button(own, 'Verify').first().click()
     const verification = await late.promise
-    await own.evaluate(`location.hash = '#/keys?key=by-intern'`)
-    const editor = own.getByRole('region', { name: 'by-intern', exact: true }).getByRole('textbox')
+    await own.evaluate(`location.hash = '#/keys?key=handed-over'`)
+    const editor = own.getByRole('region', { name: 'handed-over', exact: true }).getByRole('textbox')
     await editor.fill('2')
     await button(own, 'Save').click()
     await shows(own.locator('.toast'), 'Saved as revision')
@@ -350,7 +351,7 @@ test("the console's actions", MANY_SUBTESTS, async (suite) => {
     await signIn(own, viewer.token)
     assert.match(own.url(), /#\/keys$/)
     await Promise.all([own.waitForResponse('**/verify'), verification.continue()])
-    await own.evaluate(`location.hash = '#/keys?key=by-intern'`)
+    await own.evaluate(`location.hash = '#/keys?key=handed-over'`)
     await until('the value is shown', async () => (await editor.inputValue()) === '2')
     assert.deepEqual(await own.locator('.toast, .failure').allInnerTexts(), [''])
   })
