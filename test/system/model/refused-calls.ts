@@ -35,7 +35,7 @@ const REFUSED: readonly Refused[] = [
   ['INVALID_ARGUMENT', (db) => db.deleteWhere({})],
   ['INVALID_ARGUMENT', (db) => db.watch({ after: -1 }).next()],
   ['INVALID_ARGUMENT', (db) => db.history({ key, limit: 0 })],
-  ['INVALID_ARGUMENT', (db) => db.limit('login', { limit: 1, window: DAY, cost: 2 })],
+  ['INVALID_ARGUMENT', (db) => db.limit('login', { limit: 1, window: DAY, cost: 0.5 })],
   ['INVALID_ARGUMENT', (db) => db.lock('')],
   ['PLUGIN_NOT_ENABLED', (db) => db.backup.list()],
 ]
