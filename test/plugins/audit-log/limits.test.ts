@@ -8,7 +8,7 @@ async function loggedWith(t: TestContext, options: object): Promise<string[]> {
   const { db } = await audited(t, options, { plugins: { coordination: true } })
   await db.limits.count({ key: 'mail', by: 1, ttl: 3600 })
   for (const ok of [true, false]) assert.equal((await db.limit('ada', { limit: 1, window: 3600 })).ok, ok)
-  await assert.rejects(db.limits.take({ key: 'ada', limit: 1, window: 3600, cost: 2 }))
+  await assert.rejects(db.limits.take({ key: 'ada', limit: 1, window: 3600, cost: 0.5 }))
   await db.limits.reset({ key: 'ada' })
   await db.put('limits/ada', 1)
   const calls = inWords(await entriesOf(db), 'operation', 'code')
