@@ -57,6 +57,8 @@ test("the console's writes", MANY_SUBTESTS, async (suite) => {
   }
   const loseInOutage = async (write: Route): Promise<void> => {
     await page.route('**/api/v1/**', (route) => route.abort())
+    // Let the outage begin first. A read that is still on its way could otherwise confirm the write at once.
+    await shows(alert, 'Reconnecting')
     await write.fetch()
     await write.abort()
     await shows(alert, 'it may have been applied')
