@@ -458,7 +458,7 @@ export interface LocalReads {
    * `consistency: 'eventual'`, it reads this node's own copy, which may be out of date. It throws the same errors as
    * `db.get`.
    *
-   * @throws `NOT_READY` - The node has no copy yet, because it is a new member of a cluster. Await `db.ready()` first.
+   * @throws `NOT_READY` - The node has no copy yet, like a new member of a cluster. Await `db.ready()` first.
    */
   get<T = unknown>(key: Key): T | undefined
   /**

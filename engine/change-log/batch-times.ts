@@ -45,7 +45,10 @@ export class BatchTimes {
     if (this.#lists.size > MAX_BLOCKS) this.#lists.delete(this.#lists.keys().next().value!)
   }
 
-  /** Finds the revision of the block's first listed batch from `clusterTime` on, and tells if any batch is earlier. */
+  /**
+   * Splits the block's listed batches at `clusterTime`. `first` is the revision of the first batch that was written at
+   * that time or later. `hasEarlier` tells whether any batch was written before that time.
+   */
   since(
     block: Block,
     clusterTime: number,

@@ -4,11 +4,15 @@
  * A new member is at revision 0, and a stream from there would repeat the whole history.
  *
  * So the stream waits until the node has caught up. It cannot simply begin there, because it would miss what other
- * members have written since its call. Instead it goes back in the change log to the time of the call.
+ * members have written since its call. Instead it goes back in the change log to the time of the call. The node has to
+ * convert that time to the cluster's clock, which makes it early by the delay of a leader's message.
  *
- * That time is an estimate, which is early by the delay of a leader's message. Two bounds do not depend on it. The
- * stream begins after the writes that the node found on its disk. And it begins before the writes of this node's own
- * callers, because those are held back until the node has caught up.
+ * Three rules hold whatever the clocks say:
+ *
+ * - The stream leaves out the writes that the node found on its disk, and the backup with which a new cluster begins.
+ * - It has all writes of this node's own callers, because those are held back until the node has caught up.
+ * - If the node has answered an `eventual` read since the call, the stream begins at the state of that read. A program
+ *   may start a watch and then read the keys, and it must get every change that the read did not show.
  */
 import type { Revision } from '../../core/api/types.ts'
 import { addAbortListener, removeAbortListener } from '../../core/base/abort-listeners.ts'
@@ -26,16 +30,26 @@ interface CatchUp {
 
 export class StreamStarts {
   readonly #log: Log
+  readonly #foundedAt: () => Revision
   readonly #waiting = new Set<(catchUp: CatchUp) => void>()
   #catchUp: CatchUp | undefined
+  /** The reads that the node has answered before it caught up, and the revision at which it answered the first. */
+  readonly #earlyReads = { count: 0, firstRevision: 0 }
 
-  constructor(log: Log) {
+  /** @param foundedAt returns the revision at which a new cluster had restored its backup, or 0. */
+  constructor(log: Log, foundedAt: () => Revision) {
     this.#log = log
+    this.#foundedAt = foundedAt
   }
 
   /** A log without `replay` takes no calls before it has caught up. */
   get hasCaughtUp(): boolean {
     return this.#catchUp !== undefined || this.#log.replay === undefined
+  }
+
+  /** Called for each `eventual` read that the node answers before it has caught up. */
+  noteEarlyRead(): void {
+    if (this.#earlyReads.count++ === 0) this.#earlyReads.firstRevision = this.#log.machine.revision
   }
 
   /** Lets the waiting streams begin. Only the first call counts. */
@@ -57,11 +71,14 @@ export class StreamStarts {
     const log = this.#log
     const calledMs = log.nowMs()
     const appliedRevision = log.machine.revision
+    const readsBeforeCall = this.#earlyReads.count
     return async (signal) => {
       const { revision, clockOffsetMs } = this.#catchUp ?? (await this.#untilCaughtUp(signal))
-      const after = Math.max(appliedRevision, log.replay!.revision)
+      const { count, firstRevision } = this.#earlyReads
+      if (count > readsBeforeCall) return Math.max(appliedRevision, firstRevision)
+      const after = Math.max(appliedRevision, log.replay!.revision, this.#foundedAt())
       const clusterTime = Math.floor(calledMs + clockOffsetMs)
-      return log.changeLog?.revisionBefore(clusterTime, { after, through: revision }) ?? revision
+      return log.changeLog?.revisionBefore(clusterTime, { after, through: revision }, signal) ?? revision
     }
   }
 

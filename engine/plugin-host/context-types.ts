@@ -113,7 +113,8 @@ export interface PluginSpace {
    * logged. A range of the wrong type, such as a string in place of the options, throws `INVALID_OPTION`.
    *
    * While plugins start or close, a scan of `ctx.space` has the consistency `eventual` by default. That holds
-   * until all `onReady` functions have run, and again once the node is closing.
+   * until all `onReady` functions have run, and again once the node is closing. During those times, `eventual`
+   * reads of `ctx.space` answer at once like `local`, so on a new member of a cluster they find no keys.
    */
   scan<T = unknown>(
     options?: ScanOptions & ReadOptions,
@@ -457,7 +458,8 @@ export interface Context<Command = never, Result = never, Settings = unknown> {
    * Registers a function that runs when the node has loaded its data and the store can be called. The
    * functions of the plugins run one after another, and `open` waits for them.
    *
-   * Do not await a write or a linearizable read in `fn`, because a cluster may have no leader yet.
+   * Do not await `ctx.store`, a write or a linearizable read in `fn`. A cluster may have no leader yet, and a new
+   * member has no data until it has found one.
    */
   onReady(fn: () => void | Promise<void>): void
   /**

@@ -35,7 +35,8 @@ export class OwnCopy {
   #hasStoredData(): boolean {
     const { machine, replay, isTailInDoubt } = this.#node
     if (!this.#wasMember || machine.appliedIndex < this.storedIndex) return false
-    // After a crash, the disk may not show the last commits. So an empty store counts only if the log has no more entries.
+    // After a crash, the disk may not show that the last entries are committed. If the node has no users' keys so far,
+    // those entries may have the first ones.
     return machine.users.count > 0 || (replay.isOver && !isTailInDoubt)
   }
 }

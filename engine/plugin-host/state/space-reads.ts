@@ -69,8 +69,11 @@ export class SpaceReads {
    * Reads one key, with its metadata. If the key is due, the read first deletes it through the log, so that the expiry
    * is recorded before the caller learns of it. In two cases the key is only hidden, and not deleted: the read is
    * `eventual`, or the log accepts no writes.
+   *
+   * @param mayLackData lets an `eventual` read go ahead on a node that has no data yet.
    */
-  async entry(key: Key, call: Call): Promise<Entry | undefined> {
+  async entry(key: Key, call: Call, mayLackData: boolean): Promise<Entry | undefined> {
+    if (mayLackData && acceptsAnyState(call)) return this.#entryNow(key, this.#eventually())
     const { clusterTime } = await readPointOf(this.#log(), call)
     // This is a loop because the key may be written again during `expireDue`, and then be due again.
     while (call.consistency !== 'eventual' && this.#isDue(key, clusterTime)) {
@@ -90,14 +93,14 @@ export class SpaceReads {
    * Yields the keys in a range, with their values. It reads `SCAN_STEP` keys at a time, and lets other work run in
    * between. So it is not a snapshot: later steps can see writes that were made during the scan.
    *
-   * @param mayLackData lets an `eventual` scan go ahead on a node that has no data yet, instead of waiting for them.
+   * @param mayLackData as for `entry`.
    */
   async *scan<T>(
     options: ScanOptions,
     call: Call,
     mayLackData: boolean,
   ): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
-    const isLocal = mayLackData && call.consistency === 'eventual' && call.minRevision === 0
+    const isLocal = mayLackData && acceptsAnyState(call)
     const point = isLocal ? undefined : await readPointOf(this.#log(), call)
     let { after } = options
     let left = options.limit ?? Infinity
@@ -159,6 +162,8 @@ export class SpaceReads {
       yield { key, value: openStored(value) as T }
   }
 }
+
+const acceptsAnyState = (call: Call): boolean => call.consistency === 'eventual' && call.minRevision === 0
 
 /** Returns the key's slot, which is its position in the space's table. Returns -1 if the key is absent or due. */
 function visibleIn(space: Keyspace | undefined, key: Key, clusterTime: number): number {

@@ -82,13 +82,24 @@ export class PluginState implements PluginSpace {
     return readPointOf(this.#parts.log(), this.#writer.checkOptions(undefined, OPTIONS.read))
   }
 
+  /**
+   * Whether a plugin reads its own space while the node opens or closes. `open` and `close` wait for the functions of
+   * plugins, and must work when there is no leader. So an `eventual` read then does not wait for the node to get its
+   * data, and a scan is `eventual` by default.
+   */
+  get #isOpeningOrClosing(): boolean {
+    return this.#writer.authority === undefined && this.#parts.host?.isServing() === false
+  }
+
   async get<T = unknown>(key: Key, options?: ReadOptions): Promise<T | undefined> {
     return (await this.getEntry<T>(key, options))?.value
   }
 
   async getEntry<T = unknown>(key: Key, options?: ReadOptions): Promise<Entry<T> | undefined> {
     const call = this.#writer.checkOptions(options, OPTIONS.read)
-    return (await this.#parts.reads.entry(checkKey(key), call)) as Entry<T> | undefined
+    return (await this.#parts.reads.entry(checkKey(key), call, this.#isOpeningOrClosing)) as
+      | Entry<T>
+      | undefined
   }
 
   txn(
@@ -142,9 +153,7 @@ export class PluginState implements PluginSpace {
     options: ScanOptions & ReadOptions = {},
   ): AsyncGenerator<{ key: Key; value: T }, void, undefined> {
     checkRange(options, READ_OPTIONS)
-    // While the node opens or closes, a plugin's own scan by default reads this node's state without asking a leader.
-    // `open` and `close` wait for the functions of plugins, and must work when there is no leader.
-    const isLocal = this.#writer.authority === undefined && this.#parts.host?.isServing() === false
+    const isLocal = this.#isOpeningOrClosing
     const {
       consistency = isLocal ? 'eventual' : undefined,
       minRevision,

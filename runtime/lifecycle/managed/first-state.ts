@@ -29,7 +29,7 @@ import type { Deadline, Founding, IdentityStore, Timer } from '../../../engine/p
 import type { KeepingPlugin, StateKeeping } from '../../../engine/plugin-host/restore/state-keeping.ts'
 import type { StateKeeper } from '../../../engine/plugin-host/restore/whole-state-types.ts'
 import { WaitingCalls } from '../../waiting-calls/waiting-calls.ts'
-import { type Progress, USERS_KEYS, hashesOf, progressOf } from './progress-key.ts'
+import { PROGRESS_KEY, type Progress, USERS_KEYS, hashesOf, progressOf } from './progress-key.ts'
 import { RISK_AND_REMEDY, RestoreAttempts, type RestorePorts } from './restore-attempts.ts'
 
 const POLL_MS = 50
@@ -113,6 +113,11 @@ export class FirstState implements StateKeeping {
   /** The keeper's note of which backup was restored; undefined unless the cluster began as `restored`. */
   get origin(): object | undefined {
     return this.#finalProgress?.origin
+  }
+
+  /** The revision at which the cluster had its first state. 0 if it awaited none, or still awaits it. */
+  get revision(): number {
+    return this.#finalProgress === undefined ? 0 : this.#ports.space.local.revision(PROGRESS_KEY)
   }
 
   get foundedMs(): number | undefined {

@@ -36,14 +36,14 @@ const TOO_OLD = /^n3\/\S+ runs concord-kv 0\.1\.3, .* upgrade through 0\.1\.4/
 test('H82: a member that is too old gets no write, although its hello names no version', async (t) => {
   const { db, returned, refusals } = await withReturningMember(t, '0.1.3')
   await db.put('k', 2)
-  assert.equal(returned.local.get('k'), undefined)
+  assert.throws(() => returned.local.get('k'), { code: 'NOT_READY' })
   assert.match(refusals.at(-1)!, TOO_OLD)
   assert.ok((await db.status()).unsafe.some((line) => TOO_OLD.test(line)))
 })
 
 test('H82: a member whose hello names a version that is too old is refused', async (t) => {
   const { returned, refusals } = await withReturningMember(t, '0.1.3', { isInHello: true })
-  assert.equal(returned.local.get('k'), undefined)
+  assert.throws(() => returned.local.get('k'), { code: 'NOT_READY' })
   assert.match(refusals.at(-1)!, TOO_OLD)
 })
 

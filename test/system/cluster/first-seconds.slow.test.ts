@@ -69,6 +69,31 @@ test('a restarted member does not serve a write that was never committed', async
   assert.equal(db.local.get('flag'), 'committed')
 })
 
+test('a restarted member hides the keys and refuses the tokens that expired while it was down', async (t) => {
+  const cluster = await clusterWith(t, { plugins: { auth: { embedded: 'trusted', staleReads: true } } })
+  const before = cluster.node('n1').db
+  const { token } = await before.tokens.create({ name: 'brief', roles: ['viewer'], ttl: 10 })
+  await before.put('brief', 1, { ttl: 10 })
+  await before.put('lasting', 1, { ttl: 3600 })
+  for (const { name } of cluster.nodes) await cluster.stop(name)
+  await cluster.advance(60_000)
+
+  const { db } = await cluster.start('n1')
+  assert.deepEqual([db.local.get('brief'), db.local.get('lasting')], [undefined, 1])
+  await assert.rejects(db.get('lasting', { token, ...EVENTUAL }), { code: /^(?:NOT_READY|UNAUTHORIZED)$/ })
+})
+
+test("a plugin's eventual read of its space does not keep the first member from opening", async (t) => {
+  const notes = {
+    name: 'notes',
+    version: '1.0.0',
+    apiVersion: 1,
+    setup: (ctx: Context) => ctx.onReady(async () => void (await ctx.space.get('note', EVENTUAL))),
+  }
+  const cluster = await clusterWith(t, { use: [notes], plugins: { notes: true } })
+  assert.equal((await cluster.node('n1').db.status()).ready, true)
+})
+
 test('a restarted member of an empty store answers without a leader', async (t) => {
   const db = await restartAlone(await clusterWith(t))
   assert.equal(db.local.get('flag'), undefined)
@@ -180,7 +205,41 @@ for (const isFromSnapshot of [false, true]) {
   })
 }
 
-test('a watch on a restarted member leaves out what was written while the member was down', async (t) => {
+for (const isAfterCall of [false, true]) {
+  const outcome = isAfterCall
+    ? 'fails if the history is compacted after'
+    : 'works if the history was compacted before'
+  test(`a watch on a new member ${outcome} its call`, async (t) => {
+    const cluster = await clusterWith(t, { plugins: { 'event-stream': true } })
+    const { db: leader } = await cluster.leader()
+    await leader.put('old', 1)
+    if (!isAfterCall) await leader.compactHistory()
+    await cluster.advance(100)
+    const db = await startCutOff(cluster)
+    const keys = keysUntilLast(db.watch()).catch((error: { code: string }) => [error.code])
+    await leader.put('new', 1)
+    if (isAfterCall) await leader.compactHistory()
+    cluster.heal()
+    await db.put('last', 1, { timeoutMs: 60_000 })
+    assert.deepEqual(await cluster.settle(keys), isAfterCall ? ['COMPACTED'] : ['new', 'last'])
+  })
+}
+
+test('a watch on a restarted member has every change that a read after its call did not show', async (t) => {
+  const cluster = await clusterWith(t, { plugins: { 'event-stream': true } })
+  await cluster.node('n1').db.put('flag', 'old')
+  await cluster.stop('n1')
+  await cluster.node('n2').db.put('flag', 'new')
+  await cluster.advance(100)
+
+  const { db } = await cluster.start('n1')
+  const keys = keysUntilLast(db.watch())
+  assert.equal(db.local.get('flag'), 'old')
+  await cluster.node('n2').db.put('last', 1)
+  assert.deepEqual(await cluster.settle(keys), ['flag', 'last'])
+})
+
+test('without such a read, the watch leaves out what was written while the member was down', async (t) => {
   const cluster = await clusterWith(t, { plugins: { 'event-stream': true } })
   await cluster.stop('n1')
   await cluster.node('n2').db.put('while down', 1)
