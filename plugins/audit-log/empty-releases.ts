@@ -10,19 +10,30 @@ import type { TelemetryEvents } from '../../engine/plugin.ts'
 type Finished = TelemetryEvents['call.finished']
 
 const RELEASE = 'locks.release'
+/** Beyond this many waiting deletes, the oldest is forgotten, and its release gets no mark. */
+const MAX_WAITING = 1024
 
 export class EmptyReleases {
-  /** The latest `delete` of a release, if it has deleted nothing. Of releases that overlap, only one gets the mark. */
-  #emptyDelete: Finished | undefined
+  /** The deletes that have deleted nothing, and whose release is not reported yet. */
+  readonly #emptyDeletes: Finished[] = []
 
   /** Must get all calls, in the order of their reports. Returns true for a successful release that found no holder. */
   test(call: Finished): boolean {
-    if (call.within === RELEASE) this.#emptyDelete = call.revision === undefined ? call : undefined
-    if (call.operation !== RELEASE || this.#emptyDelete === undefined) return false
-    const { actor, keys } = this.#emptyDelete
-    const key = String(keys)
-    if (actor !== call.actor || key.slice(0, key.lastIndexOf('/')) !== `locks/${call.target}`) return false
-    this.#emptyDelete = undefined
+    if (call.within === RELEASE && call.revision === undefined) {
+      this.#emptyDeletes.push(call)
+      if (this.#emptyDeletes.length > MAX_WAITING) this.#emptyDeletes.shift()
+    }
+    if (call.operation !== RELEASE) return false
+    const at = this.#emptyDeletes.findIndex((deletion) => isMadeBy(deletion, call))
+    if (at < 0) return false
+    this.#emptyDeletes.splice(at, 1)
     return call.code === 'OK'
   }
+}
+
+function isMadeBy(deletion: Finished, release: Finished): boolean {
+  // Calls are numbered as they start. A delete with a lower number is left over from a release that has timed out.
+  if (deletion.call < release.call || deletion.actor !== release.actor) return false
+  const key = String(deletion.keys)
+  return key.slice(0, key.lastIndexOf('/')) === `locks/${release.target}`
 }

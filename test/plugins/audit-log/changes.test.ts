@@ -108,6 +108,14 @@ for (const plainKeys of [true, false]) {
   })
 }
 
+test('of releases that overlap, all but the one that has found the holder are marked', async (t) => {
+  const { db } = await audited(t, {}, { plugins: { coordination: true } })
+  await db.locks.enqueue({ name: 'billing', id: 'a' })
+  await Promise.all(['b', 'a', 'c', 'd'].map((id) => db.locks.release({ name: 'billing', id })))
+  const entries = await db.audit.query({ operation: 'locks.release' }).toArray()
+  assert.deepEqual(inWords(entries, 'unchanged').sort(), ['-', 'true', 'true', 'true'])
+})
+
 test('the name of a token finds its entries, also after a revocation', async (t) => {
   const db = await memoryNode(t, { plugins: { auth: { embedded: 'trusted' }, 'audit-log': PATIENT } })
   const users: string[] = []
