@@ -23,6 +23,13 @@ const DAY_MS = 86_400_000
 const probe = definePlugin({ name: 'probe', version: '1.0.0', apiVersion: 1, setup: (ctx: Context) => ctx })
 const probed = (plugins: object): Config => ({ use: [probe], plugins: { ...plugins, probe: true } as never })
 
+test('a prefix with a * is refused, because it would keep nothing', async (t) => {
+  await assert.rejects(memoryNode(t, { plugins: { 'event-stream': { keep: { prefixes: ['flags/*'] } } } }), {
+    code: 'CONFIG_INVALID',
+    message: /keep\.prefixes.*a prefix, which has no \*/,
+  })
+})
+
 async function stateOf(ctx: Context): Promise<Buffer> {
   const chunks: Buffer[] = []
   for await (const chunk of await ctx.state.read()) chunks.push(Buffer.from(chunk))
