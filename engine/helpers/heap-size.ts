@@ -12,7 +12,10 @@ const MiB = 1024 * 1024
 /** V8 counts the young generation as two semi-spaces, and a third for large objects. */
 const SEMI_SPACES = 3
 
-/** What the old generation grows to before Node.js ends the process or the thread. */
+/**
+ * What the old generation grows to before Node.js ends the process or the thread. If no flag sizes either generation,
+ * the result is V8's whole limit, which includes the small default young generation.
+ */
 export function oldGenerationBytes(): number {
   const flags = `${process.env['NODE_OPTIONS'] ?? ''} ${process.execArgv.join(' ')}`
   const heapMiB = getHeapStatistics().heap_size_limit / MiB

@@ -156,8 +156,7 @@ export function checkTogether(
   for (const { member, other, address } of sharedAddresses(cluster.members ?? {})) {
     wrong(`cluster.members.${member}`, `expected an address of its own, found that of "${other}", ${address}`)
   }
-  // Check the port of each member, and of `cluster.listen`, which this loop treats as a member named ''. Port 0 is
-  // allowed only in `cluster.listen`.
+  // Port 0 is allowed only in `cluster.listen`, because no other node could connect to it.
   for (const [member, address] of Object.entries(cluster.members ?? {}))
     if (!isAddress(address)) wrong(`cluster.members.${member}`, addressProblem(address))
   if (cluster.advertise !== undefined && !isAddress(cluster.advertise))
