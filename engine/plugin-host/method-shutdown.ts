@@ -53,6 +53,7 @@ export class MethodShutdown {
   #stage: Stage = 'open'
   /** What every call of `close` returns. */
   #closed: Promise<void> | undefined
+  #isNodeRunning: (() => boolean) | undefined
   /** How long steps 2 and 3 have taken. Written only by this class. */
   waitedMs = 0
 
@@ -67,6 +68,7 @@ export class MethodShutdown {
 
   /** Refuses a call after the signal has aborted, unless `close` is still waiting. */
   throwIfClosed(): void {
+    if (this.#stage === 'closed' && this.#isNodeRunning?.() === true) return
     if (this.#stage === 'open' || this.#stage === 'closed') this.signal.throwIfAborted()
   }
 
@@ -105,10 +107,14 @@ export class MethodShutdown {
    * listeners of the signal may unregister a cleanup, or call `close` again.
    *
    * Every call of `db.close()` must get here, not only the first. It may come from a handler that the first waits for.
+   *
+   * @param isNodeRunning while this returns true, calls are accepted even after the last step. A node may still wait
+   *   for a job of another `MethodRunner`, or for the handover of its vote.
    */
-  close(): Promise<void> | undefined {
+  close(isNodeRunning?: () => boolean): Promise<void> | undefined {
     stopAwaitingCaller(this.signal)
     if (this.signal.aborted) return this.#closed
+    this.#isNodeRunning = isNodeRunning
     const cleanups = [...this.#cleanups]
     const hasWork = cleanups.length > 0 || this.hasTrackedCalls
     const cleanedUp = hasWork ? Promise.withResolvers<void>() : undefined

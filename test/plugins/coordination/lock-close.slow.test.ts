@@ -5,8 +5,10 @@ import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { test, type TestContext } from 'node:test'
 import { promisify } from 'node:util'
+import { definePlugin } from '../../../engine/plugin.ts'
 import { type Config, connect, open, type Store } from '../../../runtime/index.ts'
 import { openParty } from '../../runtime/shared-node/parties.ts'
+import { localCluster } from '../../support/local-cluster.ts'
 import { atEnd, fileNode, temporary } from '../../support/node.ts'
 import { until } from '../../support/until.ts'
 import { track } from './lock-fixture.ts'
@@ -131,6 +133,33 @@ for (const [kind, openStore] of Object.entries(STORES)) {
       await ended.promise
     })
   }
+}
+
+for (const jobOwner of ['the application', 'a plugin']) {
+  test(`with autopilot, the application and its plugins can publish while close() waits for a job of ${jobOwner}`, async (t) => {
+    const pluginStore = Promise.withResolvers<Store>()
+    const prices = definePlugin({
+      name: 'prices',
+      version: '1.0.0',
+      apiVersion: 1,
+      setup: (ctx) => pluginStore.resolve(ctx.store),
+    })
+    const cluster = await localCluster(t, ['a'])
+    const plugins = { ...WITH_MESSAGES, autopilot: { ephemeral: true }, prices: true }
+    const db = await cluster.start('a', { use: [prices], plugins, shutdownMs: 600_000 })
+    const stores = [db, await pluginStore.promise] as const
+    const [began, mayEnd] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const job = (): Promise<void> => {
+      began.resolve()
+      return mayEnd.promise
+    }
+    track(stores[jobOwner === 'a plugin' ? 1 : 0].lock('job', job))
+    await began.promise
+    const closing = db.close()
+    await Promise.all(stores.map((store) => store.publish('prices', 'tea'))).finally(mayEnd.resolve)
+    await closing
+    for (const store of stores) await assert.rejects(store.publish('prices', 'tea'), { code: 'STOPPED' })
+  })
 }
 
 test('a client releases its locks after its own shutdownMs', async (t) => {
