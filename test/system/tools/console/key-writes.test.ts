@@ -194,6 +194,8 @@ test("the console's writes", MANY_SUBTESTS, async (suite) => {
         await shows(page.locator('summary').first(), `Revision ${revision} `)
         await click('Delete')
         await button('Delete anyway').waitFor()
+        // The history can be ahead of the editor, and the switch would then be overtaken too. This button needs both.
+        await button('Undo this change…').waitFor()
         await next()
         await button('Delete anyway').waitFor({ state: 'detached' })
         await shows(alert, /^$/)
