@@ -191,11 +191,18 @@ test('a leaderless node breaks the stream; heartbeats say for how long', async (
   const cluster = await localCluster(t, ['a', 'b', 'c'], {
     plugins: { http: { port: 0 }, 'event-stream': true },
   })
+  // A member without data has no revision at which a stream could begin, so let this one have some.
+  const members = await cluster.startAll()
+  await members[0]!.put('k', 1)
+  await Promise.all(members.map((member) => member.close()))
   const url = (await cluster.start('a')).plugin('http').url!
   const source = new EventSourceClient(t, `${url}/api/v1/watch?timeout_ms=300`, '5')
   await until('the source is turned away twice', () => source.named('bye').length > 1)
   assert.ok(!source.isClosed)
-  const quiet = new EventSourceClient(t, `${url}/api/v1/watch?heartbeatMs=100`)
+  const quiet = new EventSourceClient(
+    t,
+    `${url}/api/v1/watch?snapshot=true&consistency=eventual&heartbeatMs=100`,
+  )
   const leaderless = (): number[] =>
     (quiet.named('heartbeat') as { leaderlessMs: number }[]).map(({ leaderlessMs }) => leaderlessMs)
   await until('heartbeats report no leader', () => leaderless().length > 2)
