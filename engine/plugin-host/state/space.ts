@@ -83,9 +83,9 @@ export class PluginState implements PluginSpace {
   }
 
   /**
-   * Whether a plugin reads its own space while the node opens or closes. `open` and `close` wait for the functions of
-   * plugins, and must work when there is no leader. So an `eventual` read then does not wait for the node to get its
-   * data, and a scan is `eventual` by default.
+   * Whether a plugin reads its own space while the node opens or closes. The node then waits for the plugin's
+   * functions, and has to finish even if it cannot reach a leader. So an `eventual` read answers at once, even on a
+   * node without data, and a scan is `eventual` by default.
    */
   get #isOpeningOrClosing(): boolean {
     return this.#writer.authority === undefined && this.#parts.host?.isServing() === false

@@ -65,7 +65,7 @@ test('a section that applies by default refuses false, also in a plugin', async 
   assert.match((await failure('CONFIG_INVALID', resolve({ retry: false }))).message, /cannot be turned off/)
 })
 
-test('the error for an undefined section says to write false, which is no substitute for a secret', async () => {
+test('the error for an undefined section says to write false, but the error for a secret does not', async () => {
   const refusals = async (config: object): Promise<string> =>
     refusalsOf(await resolveConfig(config, { builtins })).join()
   assert.match(await refusals({ cluster: undefined }), /^cluster: .*write false$/)
@@ -86,7 +86,7 @@ async function refused(
   return (await loadConfig({ cwd, env, mode, builtins })).refusals.map(({ path }) => path)
 }
 
-test('outside production, a variable that another mode uses is no error', async (t) => {
+test('outside production, the node accepts a variable that another mode uses', async (t) => {
   const cases: [env: Record<string, string>, using: Config, notUsing: Config][] = [
     [{ CONCORD_STORAGE_POSTGRES_URL: URL }, { storage: { postgres: {} } }, {}],
     [{ CONCORD_CLUSTER_SECRET: KEY }, { cluster }, {}],

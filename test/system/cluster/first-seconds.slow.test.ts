@@ -21,7 +21,7 @@ async function restartAlone(cluster: TestCluster) {
   return (await cluster.start('n1')).db
 }
 
-/** Starts a member that has never had data, and that reaches nobody until `cluster.heal()`. */
+/** Starts a member that has never had data, and cuts it off from the other members until `cluster.heal()`. */
 async function startCutOff(cluster: TestCluster) {
   const { db } = await cluster.start('n4')
   cluster.partition(['n4'])

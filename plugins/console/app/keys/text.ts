@@ -25,7 +25,7 @@ export function guessFormat(text: string): Format | undefined {
   } catch {
     return /^\s*[[{"]/.test(text) ? 'json' : 'string'
   }
-  // A long integer is no matter of choice: the node refuses it as JSON if it would lose digits.
+  // Do not ask about a long integer. The node itself refuses one that would lose digits.
   return isChangedNumber(text, value) && !/^\s*-?\d{16,}\s*$/.test(text) ? undefined : 'json'
 }
 
