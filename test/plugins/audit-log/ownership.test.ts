@@ -291,6 +291,8 @@ suite('a node', { ...MOVES_DIRECTORY, concurrency: true }, () => {
     const { db, dir } = await audited(t)
     const data = join(dir, 'data')
     await db.audit.verify()
+    // The node saves its first anchor in the background. That write must not be under way during the replacement.
+    await until('the first anchor is saved', () => fs.existsSync(join(data, 'audit.anchor')))
     fs.renameSync(data, `${data}.old`)
     fs.mkdirSync(data)
     await db.put('a', 1).catch(() => undefined)
