@@ -3,9 +3,10 @@
  * stream is to deliver the changes from its call on, but the node does not know the store's revision at that moment.
  * A new member is at revision 0, and a stream from there would repeat the whole history.
  *
- * So the stream waits until the node has caught up. It cannot simply begin there, because it would miss what other
- * members have written since its call. Instead it goes back in the change log to the time of the call. The node has to
- * convert that time to the cluster's clock, which makes it early by the delay of a leader's message.
+ * So the stream waits until the node has caught up. It cannot begin at the revision that the node has then, because it
+ * would miss what other members have written since its call. Instead it goes back in the change log to the time of the
+ * call. The change log uses the leader's clock, which this node knows only from delayed messages. So the stream may
+ * begin slightly too early.
  *
  * Three rules hold whatever the clocks say:
  *

@@ -1,9 +1,10 @@
 /**
- * Recognizes the release of a lock that has released nothing. If an operator takes a lock from its holder, the holder
- * later sends a release too. Without a mark, that newer entry would make the holder look responsible.
+ * Finds the calls of `locks.release` that changed nothing, so that their audit entries can say `unchanged`. If an
+ * operator takes a lock from its holder, the holder later calls `locks.release` too. A reader of the log would otherwise
+ * think that the holder had freed the lock.
  *
- * The report of `locks.release` does not have its result. But the node first reports the `delete` that the release has
- * made, and that report has a revision only if a key was deleted.
+ * The node emits the event `call.finished` for each call, but that event lacks the call's result. So this file looks at
+ * the earlier event for the `delete` that the release has made. That event has a revision only if a key was deleted.
  */
 import type { TelemetryEvents } from '../../engine/plugin.ts'
 

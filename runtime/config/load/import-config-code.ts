@@ -1,10 +1,11 @@
 /**
  * Keeps a config that waits for itself from hanging in silence. Suppose that `store.js` has
  * `export const db = await open()`, and that the config imports it, perhaps through a plugin. The config then waits for
- * `open()`, and `open()` waits for the config. What can be seen of this depends on which of the two is loaded first:
- * - The config, as in a command. `open()` is then called from within the import, and asks for the same file again.
- * - `store.js`, as in an application. The import then simply never ends, and Node.js does not tell why. It fails once
- *   the process has nothing else to do. A process that stays busy gets a warning.
+ * `open()`, and `open()` waits for the config. How Concord notices this depends on which file is loaded first:
+ * - A command loads the config first. `open()` is then called during that import and asks for the same file, so this
+ *   module throws at once.
+ * - An application loads `store.js` first. The import of the config then hangs, and Node.js does not tell why. This
+ *   module throws when the process has nothing else to do. If the process stays busy, it can only warn.
  */
 import { fileURLToPath } from 'node:url'
 import { withDeadline } from '../../../core/base/time.ts'

@@ -1,7 +1,8 @@
 /**
  * Lets one `.env` file serve all modes. Such a file may hold CONCORD_BACKUP_KEY, although only `env.production` turns
- * backups on. A vital variable that has no effect is normally refused (vital-variables.ts). Outside production, the
- * refusal becomes a warning if another mode uses the variable, or if the config sets its section to `false`.
+ * backups on. Concord normally refuses to start if such an important variable has no effect (vital-variables.ts).
+ * Outside production, it only warns if another mode uses the variable, or if the variable's option is in a section that
+ * the config sets to `false`.
  */
 import type { Place } from '../marks.ts'
 import type { Option } from '../options.ts'
